@@ -43,9 +43,9 @@ class Server:
 
     name = ""
     program = ""
-    package = ""  # its client in npm
-    client = ""  # in batch_clients.js; empty: the name
-    default_port = 0  # as in the recipe
+    package = ""  # the npm package of its client
+    client = ""  # its client in batch_clients.js; defaults to `name`
+    default_port = 0  # the port that the guide uses
     health = "/health"
     target = ""
     content_type = "text/plain"
@@ -164,7 +164,7 @@ class InfluxDB(Server):
     target = "/write?db=metrics"
 
     def command(self):
-        # Debian's build reads the first key, and the makers' build reads the second.
+        # Debian's build reads the first setting below, and InfluxData's build reads the second.
         return [self.program, "-config", self.write("influxdb.conf", f"""\
 reporting-enabled = false
 reporting-disabled = true
@@ -222,7 +222,8 @@ class VictoriaMetrics(Server):
 
 
 class InfluxDBVersion2(VictoriaMetrics):
-    """Follows InfluxDB's guide. Debian's InfluxDB lacks /api/v2/write, which VictoriaMetrics serves."""
+    """Follows InfluxDB's guide. Debian's InfluxDB is missing /api/v2/write, which VictoriaMetrics
+    serves."""
 
     name = InfluxDB.name
     default_port = InfluxDB.default_port
@@ -231,7 +232,8 @@ class InfluxDBVersion2(VictoriaMetrics):
 
 
 class MLflow(Server):
-    """Serves a linear model that adds its four inputs. A costlier model would flatter batching."""
+    """Serves a linear model that adds its four inputs. A more expensive model could overstate the gain from
+    batching."""
 
     name = "mlflow"
     program = f"{MODELS}/mlflow"

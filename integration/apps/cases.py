@@ -1,7 +1,8 @@
-"""The requests of the differential test: each trait once alone, and then random combinations of traits.
+"""The requests of the differential test. A trait is one property of a request or response. Each
+trait is tested alone, and then in random combinations.
 
-docs/reference/differences.md calls traits by their names. Several traits share a name when they share a
-reason.
+docs/reference/differences.md refers to traits by name. Traits that differ for the same reason share
+a name.
 """
 import dataclasses
 import random
@@ -19,8 +20,8 @@ class Case:
     method: bytes = b"GET"
     target: bytes = b"/page"
     version: bytes = b"HTTP/1.1"
-    host: bytes = HOST  # the whole line, or none
-    fields: tuple = ()  # whole lines
+    host: bytes = HOST  # the whole Host line; may be empty
+    fields: tuple = ()  # whole header lines
     size: int = None  # None sends no body
     framing: str = "length"  # length | chunked | none
     extension: bytes = b""
@@ -31,7 +32,8 @@ class Case:
     habit: str = "plain"  # a method of client.Visit
 
     def __add__(self, other):
-        """Returns a case with the traits of both. Lists are joined; in other members `other` wins."""
+        """Returns a case with the traits of both. Tuples are concatenated. For other attributes, `other` wins
+        unless it has the default value."""
         changes = {}
         for member in dataclasses.fields(self):
             value = getattr(other, member.name)
@@ -180,7 +182,7 @@ ALONE = [
     trait("target", method=b"OPTIONS", target=b"*"),
     sends("field", *cookies(4, 7000)),
 
-    # These are known to differ.
+    # These are known to behave differently through the sidecar.
     trait("empty line first", prefix=b"\r\n"),
     trait("absolute target", target=b"http://app.example:8080/page?a"),
     trait("body", size=100, habit="finish_late"),

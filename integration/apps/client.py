@@ -1,4 +1,5 @@
-"""Sends one case to one port, with the case's habit, and notes what both ends saw."""
+"""Sends one case to one port, and records what the client and the service saw. The case's "habit" selects how
+the client behaves."""
 import contextlib
 import dataclasses
 import itertools
@@ -19,7 +20,7 @@ _numbers = itertools.count()
 
 @dataclasses.dataclass
 class Outcome:
-    """What became of one request."""
+    """The result of one request."""
     response: Response = None  # may be incomplete
     end: str = "complete"  # complete | closed | malformed | hangs
     received: list = None  # the application's records
@@ -51,7 +52,8 @@ class Visit:
         return self.head() + self.case.body()
 
     def read(self, on_interim=lambda: None, on_head=lambda response: None):
-        """Reads a response. Unlike Wire.response it allows framing headers where no body follows."""
+        """Reads a response. Unlike Wire.response, it allows framing headers in a response that has no
+        body."""
         outcome, interim = Outcome(), []
         self.outcomes.append(outcome)
         try:
@@ -127,7 +129,8 @@ class Visit:
         self.read(on_interim=lambda: self.client.send(self.case.body()))
 
     def stall(self):
-        """Sends the second half of the body only when a response has begun, or seems to need it."""
+        """Sends half of the body, waits until the response begins or a second has passed, and sends the
+        rest."""
         body = self.case.body()
         self.client.send(self.head() + body[:len(body) // 2])
         self.has_input(1)

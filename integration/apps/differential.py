@@ -1,9 +1,9 @@
 """Sends each case directly and through outrider, and compares the differences with
 docs/reference/differences.md.
 
-A difference has a verb, such as "adds to the request", and a subject, such as a header's name. A row of the
-list explains it if the row has that verb, and names the subject. A difference without a subject, such as
-"refuses", needs a row that names a trait of the case.
+A difference has a verb, such as "adds to the request", and a subject, such as a header's name. It
+is documented if a row of that page has the same verb and names the subject. A difference without a
+subject, such as "refuses", needs a row that names a trait of the case.
 """
 import collections
 import fnmatch
@@ -23,7 +23,7 @@ class Difference(NamedTuple):
 
 
 def listed():
-    """Returns the list's entries as (verb, name). A name may end in `*`."""
+    """Returns the documented differences as (verb, name). A name may end in `*`."""
     page = (DOCS / "reference/differences.md").read_text()
     rows = re.findall(r"^\| ([^|`]+) \| ([^|]*`[^|]*) \|", page, re.M)
     return {(verb, name.lower()) for verb, names in rows for name in re.findall(r"`([^`]+)`", names)}
@@ -69,7 +69,7 @@ def compare_fields(direct, through, message):
 
 def compare_records(direct, through):
     def fields(record):
-        # White space around a value is no part of it (RFC 9110 section 5.5), though some servers keep it.
+        # Whitespace around a header value is not part of it (RFC 9110 section 5.5), but some servers keep it.
         pairs = (line.split(":", 1) for line in record.get("field", []))
         return [(name, value.strip(" \t")) for name, value in pairs if name.lower() != "x-script"]
 
@@ -81,7 +81,8 @@ def compare_records(direct, through):
 
 
 def stable(response):
-    """Returns the headers and the body without what differs between any two responses."""
+    """Returns the headers and the body without the parts that change in every response: the date and the
+    multipart boundary."""
     boundary = re.search(rb"boundary=(\w+)", b"".join(response.all("content-type")))
 
     def plain(text):
@@ -135,7 +136,7 @@ def compare(case, direct, through):
         harmless = case.method in IDEMPOTENT and len(through.received) == 2
         yield Difference("repeats the request", harmless and fault or "any request", detail)
     if direct.end != "complete" and "crash" not in dict(case.script):
-        # The request fails without the sidecar, so it cannot fare worse.
+        # The request also fails without the sidecar, so the sidecar cannot make it worse.
         if own_status == 502 and fault:
             yield Difference("responds with 502", fault, detail)
     elif own_status and own_status not in (502, 503, 504):
@@ -164,7 +165,8 @@ def differences(case, server, sidecar):
         yield from compare(case, *outcomes)
     served = sum(outcome.end == "complete" and not is_refusal(outcome) for outcome in direct)
     if b"Connection: close" in case.fields:
-        # The client is owed one response (RFC 9112 section 9.6). Puma 5 misses `close` among other options.
+        # The client can expect only one response (RFC 9112 section 9.6). Puma 5 overlooks `close` if the
+        # Connection header also has other options.
         served = min(served, 1)
     if len(through) < served and not is_refusal(through[-1]):
         announced = through[-1].end == "complete" and through[-1].response.closes
@@ -174,18 +176,18 @@ def differences(case, server, sidecar):
 
 
 class Findings(NamedTuple):
-    unlisted: list  # one sentence each
-    used: set  # entries of the list
+    unlisted: list  # undocumented differences, one sentence each
+    used: set  # documented differences that occurred
 
 
 def is_comparable(case, server):
     if case.habit in ("talk_on", "send_on"):
         return server == "node"
     if case.habit == "finish_late":
-        return server == "nginx"  # the others wait for the body
+        return server == "nginx"  # the other servers wait for the body
     if server == "nginx":
-        return case.habit != "fire_and_forget"  # no application notes the request
-    # Without a proxy, Puma 5 takes the next pipelined request for a part of the body.
+        return case.habit != "fire_and_forget"  # nginx has no application that records the request
+    # Without a proxy, Puma 5 mistakes the next pipelined request for part of the body.
     return not (server == "puma" and case.habit == "pipeline" and case.size is not None)
 
 

@@ -20,7 +20,7 @@ STATIC = b"".join(b"line %d\n" % number for number in range(20000))
 COMMANDS = {
     "node": "env PORT={port} node server.js",
     "gunicorn": "gunicorn --bind 127.0.0.1:{port} mysite.wsgi",
-    # Where httptools is installed, uvicorn would take it, and would merge trailers into the headers.
+    # If httptools is installed, uvicorn uses it by default, and then merges trailers into the headers.
     "uvicorn": "uvicorn --http h11 --port {port} main:app",
     "apache": "apache2 -d . -f apache2.conf -DFOREGROUND",
     "puma": "puma --bind tcp://127.0.0.1:{port}",
@@ -63,7 +63,8 @@ def install(name, directory):
 
 
 class Journal:
-    """Reads what a service has received, and opens its gates."""
+    """Reads the service's record of the requests that it received, and releases responses that wait at a
+    gate."""
 
     def __init__(self, directory):
         self.directory = directory
@@ -102,7 +103,7 @@ class Server(Process):
         return accepts(self.port)
 
     def stop(self):
-        self.kill()  # test_recipes.py tests orderly ends
+        self.kill()  # test_recipes.py tests graceful shutdown
         shutil.rmtree(self.directory, ignore_errors=True)
 
 

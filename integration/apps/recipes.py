@@ -1,7 +1,7 @@
 """Follows a guide of docs/recipes/ as it is written, with its own ports, in namespaces of the test.
 
-A section of servers.md names outrider's command, and has two shell blocks: they start and restart the server.
-Every other block begins with a comment that names a file, and is appended to that file.
+Each section of servers.md gives the outrider command and two shell blocks, which start and restart
+the server. Every other block begins with a comment that names a file, and is appended to that file.
 """
 import concurrent.futures
 import contextlib
@@ -104,13 +104,13 @@ def releases(method, stop):
 
 
 def restart_under_load(name, terminal, journal, commands):
-    # Only a pause protects a POST that arrives in the moment in which the old process closes its port.
+    # Only a pause protects a POST that arrives just as the old process closes its port.
     method = "POST" if "outrider pause" in commands else "GET"
     restarted = threading.Event()
     with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as at_end:
         at_end.callback(restarted.set)
         slow = None
-        if name != "nginx":  # it has no application that could wait
+        if name != "nginx":  # nginx has no application that could delay a response
             slow = pool.submit(request, "POST", id="slow", wait=1)
             at_end.callback(journal.open_gate, "slow")
             wait_until(lambda: journal.received("slow"), PATIENCE, "a request in flight")
@@ -146,7 +146,7 @@ def follow(name, more=lambda journal: None):
                    f"both ports; see {terminal.log_path}")
 
         subprocess.run(["ip", "address", "add", f"{STRANGER}/32", "dev", "lo"], check=True)
-        # An untrusted client cannot claim an address, but a local proxy names its client.
+        # An untrusted client cannot spoof its address, but a local proxy may report its client's address.
         for source, client in (STRANGER, STRANGER), (ADDRESS, "203.0.113.7"):
             request_id, response = request(fields=[("X-Forwarded-For", "203.0.113.7")], source=source)
             assert response.one("x-release") == b"release-1", response

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CLIENTS = 24
 STORES = [ClickHouse, InfluxDB, VictoriaMetrics]
-# With this, requests that are sent together share a call on a busy machine too.
+# This setting makes concurrent requests share a call, even on a busy machine.
 LINGER = 'linger = "1s", '
 INSERT = "/?query=INSERT+INTO+events+FORMAT+"
 
@@ -46,7 +46,7 @@ class Running(Process):
 
 @pytest.fixture(scope="module")
 def servers():
-    """Returns a function that gives an empty server of a kind. Each kind starts once."""
+    """Returns a function that provides an empty server of a given kind. Each kind is started only once."""
     started = {}
 
     def get(kind):
@@ -65,10 +65,10 @@ def servers():
 
 
 class Front(Sidecar):
-    """A sidecar that runs the configuration of the server's guide. `more` adds keys to its `batch`, and
-    `form` is ClickHouse's.
+    """A sidecar that runs the configuration of the server's guide. `more` adds settings to `batch`, and
+    `form` is the ClickHouse input format.
 
-    With `more`, a first request has shown a 2xx, so that further ones are joined.
+    If `more` is set, a first request has already received a 2xx response, so that later requests are batched.
     """
 
     def __init__(self, server, more="", form="JSONCompactEachRow"):
@@ -122,7 +122,7 @@ def assert_results(server, responses):
 
 
 def assert_stored_once(server, numbers):
-    """VictoriaMetrics shows a new series only after a moment."""
+    """Waits for the rows before comparing, because VictoriaMetrics shows a new series only after a delay."""
     wait_until(lambda: len(server.stored()) >= len(numbers), 20, f"{len(numbers)} rows", 0.2)
     assert server.stored() == list(numbers)
 
@@ -211,7 +211,7 @@ def test_a_bad_item_changes_nothing_for_others_and_gets_the_servers_response(ser
         responses = front.post_together([*bodies[:9], bad, *bodies[9:]])
     own = responses.pop(9)
     assert_results(server, responses)
-    # A share of a JSON response has no spaces between its tokens.
+    # When a JSON response is split among clients, the whitespace between its tokens is dropped.
     assert (own.status, own.body.replace(b" ", b"")) == (direct.status, direct.body.replace(b" ", b""))
     if kind in STORES:
         assert_stored_once(server, range(CLIENTS))
@@ -232,7 +232,8 @@ def test_clickhouse_takes_rows_with_and_without_a_final_newline(servers, form, r
 
 
 def test_clickhouse_loses_no_row_after_a_semicolon(servers):
-    """In one call, ClickHouse would ignore all rows after the first semicolon, and respond with 200."""
+    """If these rows shared one call, ClickHouse would ignore everything after the first semicolon, and
+    respond with 200."""
     server = servers(ClickHouse)
     with Front(server, LINGER, "Values") as front:
         front.prove(lambda: front.post(b"(0,'')", INSERT + "Values"))
@@ -305,7 +306,8 @@ def test_influxdb_overwrites_the_points_that_are_sent_again(servers):
 
 
 def test_influxdb_loses_no_row_between_two_open_quotes(servers):
-    """In one call, the lines between the quotes would become a string, and the response would be 204."""
+    """If these rows shared one call, the lines between the quotes would become a string, and the response
+    would be 204."""
     server = servers(InfluxDB)
     with Front(server, LINGER) as front, concurrent.futures.ThreadPoolExecutor() as pool:
         sent = []

@@ -1,5 +1,5 @@
-"""What works directly works through the smallest configuration, or stands in
-docs/reference/differences.md."""
+"""A request that works directly also works through a minimally configured sidecar, unless
+docs/reference/differences.md lists the difference."""
 import functools
 import random
 

@@ -1,4 +1,5 @@
-"""Express, with its defaults, serves /Refund and /refund/ as /refund. No such spelling evades a guard."""
+"""By default, Express serves /Refund and /refund/ as /refund. These spellings must not bypass a route's
+guards."""
 import json
 
 import pytest

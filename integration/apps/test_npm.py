@@ -62,7 +62,7 @@ def test_publish_and_install_a_scoped_package(tmp_path, rng):
             (user / "package.json").write_text("{}")
 
             npm(port, home, "publish", cwd=source)
-            # A cache of its own makes npm download the package.
+            # An empty cache forces npm to download the package.
             npm(port, home, "install", f"--cache={home}/empty", package, cwd=user)
             assert (user / "node_modules" / package / "data").read_bytes() == content, name
 

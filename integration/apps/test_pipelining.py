@@ -1,4 +1,5 @@
-"""The file of docs/recipes/pipelining.md before unchanged servers. Each body names its request."""
+"""Runs the configuration from docs/recipes/pipelining.md in front of unchanged servers. Each
+response body identifies its request."""
 import concurrent.futures
 import random
 import shutil
@@ -21,7 +22,8 @@ SECONDS = 8
 JARS = ["jctools-core", *(f"netty-{name}" for name in
                           ("buffer", "codec", "codec-http", "common", "resolver", "transport"))]
 CLASS_PATH = ":".join(f"/usr/share/java/{name}.jar" for name in JARS)
-# These servers cannot pipeline. Each row has a directory in servers/, a command, and what outrider finds.
+# These servers cannot pipeline. Each row has a directory in servers/, a command, and the problem that
+# outrider detects.
 FAULTY = {
     "thin": ("puma", "thin -a 127.0.0.1 -p {port} start", "the second of two"),
     "gunicorn-asgi": ("uvicorn", "/usr/local/lib/outrider-tests/gunicorn/bin/gunicorn -k asgi "
@@ -62,7 +64,7 @@ def read_items(sidecar, seed):
     return results
 
 
-# With one connection, no comparison of speeds can end the pipelining before a fault shows.
+# With a single connection, the sidecar cannot turn off pipelining for being slower before a bug shows.
 @pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["recipe", "one connection"])
 @pytest.mark.parametrize("name", [*COMMANDS, "go", *FAULTY])
 def test_each_client_gets_its_own_response(name, more, rng):

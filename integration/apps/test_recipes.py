@@ -1,4 +1,5 @@
-"""The guides of docs/recipes/ whose servers start quickly. test_recipes_long.py has the others."""
+"""Follows the guides in docs/recipes/ whose servers start fast. test_recipes_long.py has the
+others."""
 import pytest
 
 from apps import recipes

@@ -21,7 +21,8 @@ def test_each_block_prints_what_the_tutorial_shows():
         terminal.run(f"export TMPDIR={terminal.directory} no_proxy='*'")
         for commands, shown in steps:
             before = len(terminal.log(None))
-            # `wait` reports the signal that ended a process, so only the output decides.
+            # `wait` returns a failure for a process that a signal ended, so ignore exit codes and check only
+            # the output.
             terminal.run(f"set +e\n{commands}")
             output = terminal.log(None)[before:]
             lines = iter(output.splitlines())

@@ -101,7 +101,7 @@ class Writer(threading.Thread):
 
     @contextlib.contextmanager
     def watching(self, what):
-        """Yields a list, which then has the writes that failed during the block."""
+        """Yields a list. After the block, it contains the writes that failed during the block."""
         self.wait_for_successes()
         first, failed = len(self.writes), []
         yield failed
@@ -169,7 +169,8 @@ def test_requests_follow_the_active_node(tmp_path):
             wait_until(lambda: first.health() == 429, PATIENCE, "the node to step down")
             second = active_node(nodes)
         assert second is not first
-        # Vault itself redirects or refuses a write until the next check. Outrider's errors have no "errors".
+        # Vault itself redirects or refuses a write until the next check. Only Vault's error responses contain
+        # "errors".
         assert all(status == 307 or "errors" in body for status, body in failed), failed
 
         with writer.watching("kill") as failed:

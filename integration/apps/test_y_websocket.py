@@ -67,8 +67,8 @@ class Clients:
 
     @contextlib.contextmanager
     def typing(self, what):
-        """Types during the block, and requires that all rooms converge. Yields a list, which then has the
-        rooms that were disconnected."""
+        """Types during the block, and requires that all rooms converge. Yields a list that afterward contains
+        the rooms that were disconnected."""
         before, cut = self.tell("type"), []
         self.type_a_while()
         began = clock.now()
@@ -93,7 +93,7 @@ def start(stack, process):
 
 
 def wait_for_shares(members):
-    """Waits until these members lead all partitions, in shares that no longer change."""
+    """Waits until these members lead all partitions, and the partitions are evenly distributed."""
     def settled():
         shares = [sum(view["leads"] for view in member.json("/leader")["groups"]) for member in members]
         return sum(shares) == 16 and max(shares) == -(-16 // len(members))
@@ -122,7 +122,7 @@ def test_rooms_converge_while_members_die_freeze_return_and_stop(stack):
         pass
     assert not cut
 
-    # The sidecar lives on, so only the rooms of this server are cut.
+    # The sidecar keeps running, so only this server's rooms are disconnected.
     with clients.typing("a server dies") as cut:
         first.server.kill()
         wait_for_shares([second, third])
@@ -141,7 +141,7 @@ def test_rooms_converge_while_members_die_freeze_return_and_stop(stack):
         second.start()
         wait_for_shares(members)
 
-    # The old server still has the rooms when its sidecar resumes. No client may stay there.
+    # When its sidecar resumes, the old server still has the rooms. No client may stay connected to it.
     with clients.typing("a sidecar freezes for longer than its lease"):
         third.signal(signal.SIGSTOP)
         wait_for_shares([first, second])

@@ -1,4 +1,4 @@
-"""A service with its own control plane. A file or a test may override `kind` and `nodes`."""
+"""Fixtures for a service with its own control plane. A file or a test may override `kind` and `nodes`."""
 import importlib.util
 import os
 

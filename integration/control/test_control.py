@@ -1,5 +1,5 @@
-"""Three real nodes of the control plane on loopback: the API over each of them, failures, restarts,
-refusals."""
+"""Runs three real control-plane nodes on loopback, and tests the API on each node, failures, restarts and
+rejected input."""
 import json
 import os
 import pathlib
@@ -153,7 +153,7 @@ def test_a_watch_sees_every_change_once_and_in_order(quorum):
 
 def test_watches_of_one_stream_are_created_and_canceled(quorum):
     with quorum.nodes[0].stream("/watch", {"create_request": {"key": text("p")}}) as stream:
-        assert stream.next().get("watch_id") is None  # 0
+        assert stream.next().get("watch_id") is None  # an omitted ID means 0
         stream.send({"create_request": {"key": text("q"), "watch_id": "7", "prev_kv": True}})
         assert stream.next()["watch_id"] == "7"
         stream.send({"create_request": {"key": text("q"), "watch_id": "7"}})
@@ -181,15 +181,14 @@ def test_watches_per_stream_are_limited(quorum):
             assert all(stream.next()["created"] for _ in range(101))
         stream.send({"create_request": {"key": text("many")}})
         assert stream.next()["cancel_reason"] == "too many watches on this stream: open another"
-        # Many requests cause at least one log line.
         for _ in range(50):
             stream.send({"progress_request": {}})
         assert stream.next()["watch_id"] == "-1"
 
 
 def filled(node, name, count=24):
-    """Half a megabyte a revision, so that a watch of them is behind for a while. Returns the first and the
-    last revision."""
+    """Writes half a megabyte per revision, so that a watch needs a while to catch up. Returns the first and
+    the last revision."""
     revisions = [int(node.put(name, f"{i:06}" + "y" * 500_000)["header"]["revision"]) for i in range(count)]
     return revisions[0], revisions[-1]
 
@@ -222,7 +221,7 @@ def test_canceled_watch_sends_no_progress_notification(quorum):
 
 
 def test_a_client_that_does_not_read_gets_backpressure(quorum):
-    """Otherwise its responses would accumulate in memory."""
+    """Without backpressure, the client's unread responses would accumulate in the node's memory."""
     node = quorum.nodes[1]
     message = b"17\r\n" + b'{"progress_request":{}}' + b"\r\n"
     with node.stream("/watch") as stream:
@@ -259,7 +258,7 @@ def test_watcher_disconnects_do_no_harm(quorum):
 
         writer = threading.Thread(target=write)
         writer.start()
-        for stream in streams:  # while they are written to
+        for stream in streams:  # close them while the writer is active
             if linger:  # close with a reset
                 stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             stream.close()
@@ -308,7 +307,7 @@ def test_malformed_requests_are_refused(quorum, path, body, status):
 def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
     node = quorum.nodes[0]
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
-                 struct.pack("<II", 1 << 20, 0),  # as long as a frame may be, but not the first
+                 struct.pack("<II", 1 << 20, 0),  # a valid frame length, but too long for the first frame
                  struct.pack("<II", 4, 0) + b"abcd"):
         with socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) as connection:
             connection.sendall(data)
@@ -318,7 +317,8 @@ def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
                     pass
             except ConnectionResetError:
                 pass
-    with socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) as slow:  # never a whole handshake
+    # never completes the handshake
+    with socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) as slow:
         slow.sendall(struct.pack("<II", 60_000, 0))
         slow.settimeout(0.05)
 
@@ -336,7 +336,7 @@ def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
     for connection in idle:
         connection.close()
     observed = [line for line in node.log(None).splitlines() if "not an outrider node" in line]
-    # One in 30 s.
+    # The warning is logged at most once every 30 s.
     assert (len(observed) == 1 and " warning control.peer_listen: closed the connection from 127.0.0.1:"
             in observed[0]), observed
 
@@ -387,7 +387,8 @@ def test_a_frozen_leader_serves_no_stale_read_after_it_resumes(quorum):
         others[0].put("paused", "new")
         wait_until(lambda: others[0].call("/lease/timetolive", {"ID": lease}).get("TTL") == "-1", DEADLINE,
                    "the lease to expire")
-        # They wait in its socket: it reads them before it knows how long it slept.
+        # These requests wait in the paused leader's socket. On resuming, it reads them before it knows how
+        # long it was paused.
         early = [leader.stream("/lease/keepalive", {"ID": lease}) for _ in range(3)]
         reads = []
         threads = [threading.Thread(target=lambda: reads.append(leader.range("paused"))) for _ in range(3)]
@@ -527,7 +528,7 @@ def test_a_refused_start_bootstraps_no_cluster():
             node = ControlNode("x", api, peer, {"x": f"127.0.0.1:{peer}"})
             observed = refusal(node)
             assert f"{key}: cannot listen on 127.0.0.1:{port}: address already in use" in observed
-            peer = free_port()  # another address: another cluster
+            peer = free_port()  # a different address means a different cluster
             again = ControlNode("x", free_port(), peer, {"x": f"127.0.0.1:{peer}"}, data=str(node.data))
             again.start()
             again.put("a", "b")
@@ -566,7 +567,7 @@ def test_missing_parents_of_the_data_directory_are_created():
 
 def test_unwritable_data_directory_is_reported_with_the_reason():
     with tempfile.TemporaryDirectory() as above:
-        os.chmod(above, 0o755)  # root's, or without the right to write
+        os.chmod(above, 0o755)  # owned by root, or not writable
         peer = free_port()
         config = pathlib.Path(above) / "control.toml"
         config.write_text(toml_table(
@@ -591,7 +592,7 @@ def test_full_store_reports_its_limit_and_recovers_as_advised():
         assert caught.value.response == {"error": "etcdserver: mvcc: database space exceeded", "code": 8,
                                          "message": "etcdserver: mvcc: database space exceeded: "
                                          "control.max_store is 1MiB. Delete keys to free space"}
-        # A full store opens no session: ctl deletes without one.
+        # A full store cannot open a session, so ctl deletes without one.
         assert run("ctl", "--endpoints", f"127.0.0.1:{node.port}", "kv", "del", "k0").stdout == "1 deleted\n"
         deleted = node.call("/kv/deleterange",
                             {"key": text("k"), "range_end": text("l")})["header"]["revision"]
@@ -605,8 +606,8 @@ def test_full_store_reports_its_limit_and_recovers_as_advised():
 
 @pytest.mark.slow
 def test_history_does_not_fill_the_store():
-    """Five times max_store into one key: the oldest revisions go, the newest can still be read and
-    watched."""
+    """Writes five times max_store to one key. The oldest revisions are compacted, and the newest can still be
+    read and watched."""
     quorum = Quorum(max_store="1MiB").start()
     try:
         node = quorum.followers()[0]
@@ -637,7 +638,7 @@ def test_history_is_kept_for_its_time_and_no_longer():
             except Refused as refusal:
                 assert refusal.response["error"] == "etcdserver: mvcc: required revision has been compacted"
                 break
-            clock.sleep(0.05)  # the pause of a poll, bounded by the loop
+            clock.sleep(0.05)  # polling interval; the loop is bounded
         assert 2 <= read - begun < 10
         for node in quorum.nodes:
             assert node.range("k") == {"k": "2"}
@@ -674,18 +675,18 @@ def test_a_graceful_stop_hands_the_leadership_over(quorum):
 
 
 def test_incoming_requests_share_one_memory_limit(quorum):
-    """Clients that begin large requests and do not end them."""
+    """Many clients begin large requests and never finish them."""
     node = quorum.nodes[0]
     head = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1500000\r\n\r\n"
     held = []
     try:
-        for _ in range(200):  # of 1.4 MB: 280 MB, of which 256 MiB are taken
+        for _ in range(200):  # 200 × 1.4 MB = 280 MB, which exceeds the limit of 256 MiB
             client = socket.create_connection(("127.0.0.1", node.port), timeout=DEADLINE)
             held.append(client)
             client.sendall(head + b"x" * 1_400_000)
         response_head = select.select(held, [], [], DEADLINE)[0][0].recv(4096).decode()
         assert response_head.startswith("HTTP/1.1 429 ") and "etcdserver: too many requests" in response_head
-        node.put("k", "v")  # small ones find room
+        node.put("k", "v")  # small requests still fit
         responded = select.select(held, [], [], 0)[0]
         assert 1 <= len(responded) <= 200 - 190, len(responded)
     finally:
@@ -695,7 +696,7 @@ def test_incoming_requests_share_one_memory_limit(quorum):
 
 
 def test_the_metrics_of_a_node_are_those_of_the_documentation(quorum):
-    """Its table in docs/reference/metrics.md names each, and no other."""
+    """The table in docs/reference/metrics.md lists exactly the metrics that a node exports."""
     document = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
     section = re.search(r"^## Control-plane nodes$(.*?)(^## |\Z)", document, re.M | re.S)[1]
     observed = dict(re.findall(r"^\| `(outrider_\w+)` \| (\w+) \|", section, re.M))

@@ -22,14 +22,14 @@ def quorum():
 
 
 def empty(node):
-    """As a new disk in the place of the old one would."""
+    """Kills the node and wipes its data, as if its disk had been replaced."""
     node.kill()
     shutil.rmtree(node.data)
     node.data.mkdir()
 
 
 def refused(node, code=3):
-    """Starts it; it ends by itself, with that exit code. What it wrote meanwhile."""
+    """Starts the node, expects it to exit with `code`, and returns what it logged."""
     before = len(node.log(None))
     try:
         node.start()
@@ -63,7 +63,7 @@ def caught_up(node, through):
 
 @pytest.mark.parametrize("peers", ["went on", "were restarted"])
 def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
-    """It would vote a second time, and know nothing of what it has acknowledged."""
+    """A wiped member could vote twice in one term, and has lost the entries that it acknowledged."""
     quorum.start()
     quorum.nodes[0].put("kept", "1")
     lost = quorum.followers()[0]
@@ -74,12 +74,12 @@ def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
             restart(node)
         quorum.leader()
     empty(lost)
-    for _ in range(2):  # nor when it is tried again
+    for _ in range(2):  # a second start is refused too
         said = refused(lost)
         assert ("the node is shutting down: core-" in said
                 and f"rejected this node: node {lost.node_name} has a new log" in said)
         assert "remove the member and add it again with an empty" in said
-        assert "this node is" not in said  # neither candidate nor follower: it has taken no part
+        assert "this node is" not in said  # it never became a candidate or a follower
     quorum.nodes.remove(lost)
     assert any(f"node {lost.node_name} has a new log" in node.log(None) for node in others)
     leader = quorum.leader()
@@ -94,15 +94,15 @@ def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
     node.start()
     quorum.nodes.append(node)
     wait_until(lambda: "core-9" in voters(leader), 30, "it to vote")
-    others[0].kill()  # the new one is needed now
+    others[0].kill()  # the majority now depends on the new node
     quorum.leader().put("with the new one", "3")
     assert node.range("kept") == {"kept": "1"}
     shutil.rmtree(lost.directory)
 
 
 def test_wiped_nodes_of_a_restored_cluster_do_not_form_a_second_cluster(quorum, tmp_path):
-    """Its id comes from the backup: by their files alone they would bootstrap a cluster that does not exist,
-    and form its majority."""
+    """A restored cluster takes its ID from the backup. With only their config files, the wiped nodes would
+    bootstrap a different cluster and form its majority."""
     quorum.start()
     quorum.nodes[0].put("kept", "1")
     file = tmp_path / "backup.snap"
@@ -129,7 +129,8 @@ def test_wiped_nodes_of_a_restored_cluster_do_not_form_a_second_cluster(quorum, 
 
 @pytest.mark.parametrize("before", ["it was removed", "it was added again"])
 def test_initial_member_can_be_replaced_with_the_same_name_and_address(quorum, before):
-    """As a pod is, whose name and address stay; it starts with `join = true` before the one or the other."""
+    """This is how a pod is replaced, because it keeps its name and address. The new node starts with `join =
+    true` too early, before the step that `before` names."""
     quorum.start()
     quorum.nodes[0].put("kept", "1")
     lost = quorum.followers()[0]
@@ -152,10 +153,10 @@ def test_initial_member_can_be_replaced_with_the_same_name_and_address(quorum, b
     through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{lost.peer_port}"]})
     wait_until(lambda: lost.node_name in voters(through), 30, "it to vote")
     assert identities(through)[lost.node_name] != identity
-    others[0].kill()  # the new one is needed now
+    others[0].kill()  # the majority now depends on the new node
     quorum.leader().put("with the new one", "2")
     assert lost.range("kept") == {"kept": "1"}
-    restart(lost)  # `join` has nothing to say any more
+    restart(lost)  # `join` no longer has any effect
     others[0].start()
     caught_up(lost, quorum.leader())
 
@@ -165,7 +166,7 @@ def test_initial_member_that_starts_late_is_accepted(quorum):
     for node in early:
         node.start()
     quorum.leader(among=early).put("early", "1")
-    for node in early:  # that they have nothing of the late one to remember is remembered, too
+    for node in early:  # after a restart, they must still know that they never met the late node
         restart(node)
     quorum.leader(among=early)
     late.start()
@@ -177,7 +178,7 @@ def test_initial_member_that_starts_late_is_accepted(quorum):
 
 
 def test_a_wiped_initial_member_elects_no_leader_with_one_that_never_met_it(quorum):
-    """Those two would be a majority that is missing what the third has acknowledged."""
+    """Together, those two would form a majority that is missing a write that the cluster has acknowledged."""
     first, lost, late = quorum.nodes
     first.start()
     lost.start()
@@ -217,7 +218,7 @@ def test_partly_wiped_data_directory_is_refused_before_any_message_is_sent(quoru
 
 
 def test_a_wiped_learner_cannot_rejoin(quorum):
-    """What it had acknowledged would count when it is promoted."""
+    """Otherwise, entries that it acknowledged and then lost would count once it is promoted."""
     quorum.start()
     through = quorum.leader()
     peer = free_port()

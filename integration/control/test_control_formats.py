@@ -1,10 +1,10 @@
-"""A control plane's files in a format that this version does not read are refused, and left untouched."""
+"""A node rejects data files in a format that this version cannot read, and leaves them untouched."""
 import pytest
 
 from harness.control.quorum import Quorum
 from harness.sidecar import run, wait_until
 
-FORMAT_OFFSET = 8  # in a segment, a snapshot and a backup
+FORMAT_OFFSET = 8  # its offset in a segment, a snapshot and a backup
 
 
 def raise_format(file):

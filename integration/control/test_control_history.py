@@ -1,4 +1,5 @@
-"""A long history on real nodes: what reads it, what bounds it, and what goes over all of it."""
+"""Tests a long revision history on real nodes: reading it, limiting its size, and operations that scan all of
+it."""
 import concurrent.futures
 import json
 
@@ -11,12 +12,12 @@ from harness.sidecar import run, wait_until
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 KEYS = 1000
-AT_ONCE = 100  # puts of a transaction: etcd's bound is 128
+AT_ONCE = 100  # puts per transaction; etcd's limit is 128
 VALUE = "v" * 500
 
 
 def fill(node, rounds, keys=KEYS):
-    """Puts every key once a round; the revision of each transaction."""
+    """Puts every key once per round, and returns the revision of each transaction."""
     revisions = []
     for turn in range(rounds):
         for first in range(0, keys, AT_ONCE):
@@ -45,7 +46,8 @@ def test_all_of_a_history_that_fits_can_be_read(quorum):
 
 
 def test_history_takes_at_most_64_mib_of_memory(quorum):
-    """Three times as much is written within its hour, into a store that has room for all of it."""
+    """Writes three times that much within the hour for which history is kept. The store is large enough for
+    all of it."""
     leader = quorum.leader()
     large = "v" * (1 << 20)
     revisions = [int(leader.put("large", f"{large}{turn}")["header"]["revision"]) for turn in range(200)]
@@ -59,7 +61,7 @@ def test_history_takes_at_most_64_mib_of_memory(quorum):
 
 def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
     leader = quorum.leader()
-    last = fill(leader, 30)[-1]  # three times what is collected at once
+    last = fill(leader, 30)[-1]  # three times as much as is garbage-collected at once
     full = leader.metric("outrider_control_store_bytes")
     leader.call("/kv/compaction", {"revision": str(last)})
     file = tmp_path / "beside.snap"

@@ -1,4 +1,4 @@
-"""More data than one response or one round of consensus may hold in memory, on three real nodes."""
+"""Tests three real nodes with more data than one response or one round of consensus may hold in memory."""
 import concurrent.futures
 import contextlib
 import http.client
@@ -59,7 +59,7 @@ def delete_and_compact(node):
     try:
         node.call("/kv/compaction", {"revision": revision})
     except Refused as refusal:
-        # The control plane compacts this much history by itself, and may be first.
+        # The control plane compacts this much history automatically, and may have done so already.
         assert refusal.response["error"].endswith("required revision has been compacted")
 
 
@@ -120,7 +120,8 @@ def test_pipelined_ranges_are_complete_after_the_client_has_finished_sending(quo
 
 
 def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
-    """Together they exceed the link to the leader, and the leader's bound on uncommitted bytes."""
+    """Together, the writes exceed both the capacity of the link to the leader and the leader's limit on
+    uncommitted bytes."""
     node = quorum.followers()[0]
     body = json.dumps({"key": text("burst"), "value": text("x" * SIZE)}).encode()
     request = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
@@ -132,7 +133,7 @@ def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
         for client in clients:
             client.sendall(request[-1:])
         responses = [client.recv(1000) for client in clients]
-    # A slow disk may need more than the five seconds that a request has.
+    # On a slow disk, a request may exceed its five-second timeout.
     assert all(b" 200 " in response or b"request timed out" in response for response in responses)
     assert "is not reading" not in node.log(100_000)
 
@@ -162,6 +163,7 @@ def test_ranges_that_keep_too_much_compacted_data_are_cut_off(quorum):
         responses = [stack.enter_context(begun_range(node)) for _ in range(4)]
         before = ended()
         delete_and_compact(node)
-        # That took three calls. A client that does not read is cut off after 30 s anyway.
+        # delete_and_compact() made three calls. The wait is short because a client that does not read is
+        # disconnected after 30 s anyway.
         wait_until(lambda: ended() >= before + 3 + 2, 20, "the end of two ranges")
         assert sorted(map(is_complete, responses)) == [False, False, True, True]

@@ -1,5 +1,5 @@
-"""Changes of members, rolling restarts and backups of the control plane, as an operator makes them, while
-clients write."""
+"""Tests membership changes, rolling restarts and backups of the control plane, performed as an operator would
+while clients write."""
 import json
 import os
 import signal
@@ -17,7 +17,7 @@ from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
-RESTORED = 1_000_000_000  # a revision
+RESTORED = 1_000_000_000  # the revision at which a restored cluster starts
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def join(quorum, node, through, learner=False):
 
 
 def move(node, through):
-    """To another port for its peers."""
+    """Moves the node to a different peer port."""
     identity = members(through)[node.node_name]["ID"]
     node.stop_keeping_data()
     node.peer_port = free_port()
@@ -75,8 +75,8 @@ def caught_up(node, leader):
 
 
 class Writer:
-    """Writes numbered values through every living node in turn until it is stopped; remembers what was
-    acknowledged."""
+    """Writes numbered values through each running node in turn until it is stopped, and records the
+    acknowledged writes."""
 
     def __init__(self, quorum):
         self.quorum = quorum
@@ -125,7 +125,8 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     join(quorum, node, through, learner=True)
     leader = quorum.leader()
     caught_up(node, leader)
-    wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")  # which its connection tells
+    # learned from the node's connection
+    wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")
     assert members(through)["core-9"]["isLearner"]
     assert node.status()["isLearner"]
     assert node.range("before") == {"before": "1"}
@@ -141,7 +142,7 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     assert again.value.response["error"] == "etcdserver: can only promote a learner member"
     node.put("written by the new one", "2")
     node.stop_keeping_data()
-    node.start()  # its own data is enough now, `join` or not
+    node.start()  # it now starts from its own data, regardless of `join`
     caught_up(node, quorum.leader())
     through.call("/cluster/member/remove", {"ID": identity})
     wait_until(lambda: not node.alive(), DEADLINE, "the removed node to end")
@@ -162,7 +163,7 @@ def test_a_dead_node_is_replaced_while_clients_write(quorum):
         dead.kill()
         quorum.nodes.remove(dead)
         through = quorum.followers()[0]
-        # Without this one there would be no majority of those that are left.
+        # Removing this member would leave too few running members for a majority.
         with pytest.raises(Refused) as unsafe:
             through.call("/cluster/member/remove", {"ID": members(through)[through.node_name]["ID"]})
         assert "not enough started members" in unsafe.value.response["error"]
@@ -173,7 +174,7 @@ def test_a_dead_node_is_replaced_while_clients_write(quorum):
                    DEADLINE, "it to vote")
         writer.wait_for_more()
         another = next(other for other in quorum.nodes if other is not node and other is not quorum.leader())
-        another.kill()  # the new one is needed now
+        another.kill()  # the majority now depends on the new node
         quorum.leader()
         writer.wait_for_more()
     for living in quorum.alive():
@@ -224,7 +225,7 @@ def test_a_node_that_joined_starts_again_though_another_has_moved(quorum):
     move(moved, through)
     caught_up(moved, quorum.leader())
     node.stop_keeping_data()
-    node.start()  # with the list it had
+    node.start()  # with its old peer list
     caught_up(node, quorum.leader())
     node.wait_for_log(f"control.peers: {moved.node_name} is at")
 
@@ -244,7 +245,7 @@ def test_a_rolling_restart_loses_no_write_and_little_time(quorum):
 
 
 def test_backup_does_not_overwrite_files_by_default(tmp_path):
-    """A rename would put a regular file in the place of a device, a pipe or a link."""
+    """Renaming the backup into place would replace a device, a pipe or a link with a regular file."""
     quorum = Quorum(1)
     try:
         quorum.start()
@@ -278,7 +279,7 @@ def test_backup_does_not_overwrite_files_by_default(tmp_path):
         for special in (pipe, tmp_path, "/dev/full"):
             save(special, "--force", reason=f"{special} exists and is not a regular file")
         save("-", reason="cannot write a backup to standard output; specify a file name")
-        # What fails here is not the endpoint's doing.
+        # This failure is local, so the error must not blame the endpoint.
         save("/nonexistent/x.snap",
              reason="cannot create /nonexistent/x.snap.part: No such file or directory")
         odd = tmp_path / 'a "quoted" name'
@@ -322,7 +323,7 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
     restored = Quorum()
     try:
         for node in restored.nodes:
-            node.command()  # writes its file
+            node.command()  # writes the node's config file
             run("ctl", "snapshot", "restore", file, "--config", node.config, "--revision", RESTORED)
         assert "already exists" in run("ctl", "snapshot", "restore", file, "--revision", RESTORED, "--config",
                                        restored.nodes[0].config, expect=1).stderr
@@ -335,7 +336,8 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
         assert old != new
         response = restored.nodes[1].put("b/new", "y")
         assert int(response["header"]["revision"]) == RESTORED + 1
-        # A client that has seen "too late" would otherwise wait for revisions that come much later, or never.
+        # A client that has seen the write "too late" watches from a revision that the backup does not have.
+        # Its watch must be canceled, or it would wait for revisions that come much later, or never.
         with restored.nodes[2].stream("/watch", {
                 "create_request": {"key": text("b/new"), "start_revision": str(revision + 2)}}) as stream:
             assert stream.next()["created"]
@@ -382,7 +384,7 @@ def test_a_truncated_backup_is_detected(quorum):
         node.put(f"big/{i}", "z" * 500_000)
     with node.stream("/maintenance/snapshot") as stream:
         stream.end_input()
-        stream.next()  # and no more, so that most of it is still there when the node ends
+        stream.next()  # read only one message, so that most are unsent when the node exits
         node.signal(signal.SIGTERM)
         wait_until(lambda: not accepts(node.port), DEADLINE, "the node to refuse new connections")
         rest = b""
@@ -411,7 +413,7 @@ def test_joining_waits_until_the_member_is_added(quorum):
 
 
 def test_a_wiped_voter_cannot_rejoin(quorum):
-    """It would vote a second time, and know nothing of what it has acknowledged."""
+    """A wiped voter could vote twice in one term, and has lost the entries that it acknowledged."""
     lost = quorum.followers()[0]
     identity = members(quorum.leader())[lost.node_name]["ID"]
     lost.kill()
@@ -433,7 +435,7 @@ def test_a_wiped_voter_cannot_rejoin(quorum):
 
 
 def test_a_join_failure_is_logged_once():
-    """Though it asks twice a second."""
+    """The node retries twice a second, but logs the failure only once."""
     listeners = {name: socket.create_server(("127.0.0.1", 0)) for name in ("core-0", "core-1")}
     peers = {name: f"127.0.0.1:{listener.getsockname()[1]}" for name, listener in listeners.items()}
     peer = free_port()
@@ -444,7 +446,7 @@ def test_a_join_failure_is_logged_once():
             for listener in [*listeners.values()] * 3:  # three rounds, and the beginning of a fourth
                 listener.settimeout(DEADLINE)
                 with listener.accept()[0] as question:
-                    question.recv(1 << 16)  # what is not read would make the end a reset
+                    question.recv(1 << 16)  # closing with unread data would send a reset
             listeners["core-0"].accept()
         finally:
             child.kill()

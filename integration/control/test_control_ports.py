@@ -1,4 +1,5 @@
-"""The control plane's ports refuse foreign web pages, and serve probes in spite of slow and idle clients."""
+"""The control plane's ports reject requests from other sites' web pages, and serve probes despite slow and
+idle clients."""
 import contextlib
 import signal
 import socket

@@ -1,4 +1,4 @@
-"""What /ready says at a node of the control plane (docs/explanations/control.md, "Node readiness")."""
+"""Tests /ready on a control-plane node (docs/explanations/control.md, "Node readiness")."""
 import contextlib
 
 import pytest
@@ -53,7 +53,7 @@ def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, cut):
         return f"waiting for a connection with {other.node_name}, which" in said
 
     wait_until(waits, DEADLINE, "the reason", 0.02)
-    # One direction works, so one end sees an open connection until its handshake fails.
+    # One direction still works, so one node sees an open connection until its handshake fails.
     wait_until(lambda: waits() and "no response" in started.log(None), DEADLINE, "a failed handshake", 0.02)
     started.put("it", "serves all the same")
     assert reason(other) == "ready"

@@ -1,5 +1,5 @@
-"""A control plane is closed to clients and peers without its secret (docs/reference/quorum.md, "The
-secret")."""
+"""A control plane rejects clients and peers that do not have its secret (docs/reference/quorum.md,
+"The secret")."""
 import contextlib
 import ctypes
 import json
@@ -237,7 +237,8 @@ def test_rolling_restarts_enable_and_rotate_the_control_plane_secret():
 
 
 class Forger(FarLink):
-    """A relay without the secret. It turns each frame that `chooses` accepts into "you lost your log"."""
+    """A relay without the secret. It replaces each frame that `chooses` selects with a forged message saying
+    that the receiver has lost its log."""
     LOST_LOG = b"\x12\x02\x10\x01"
 
     def __init__(self, to, chooses):
@@ -263,7 +264,7 @@ class Forger(FarLink):
 def test_attacker_at_a_peer_address_cannot_stop_a_node(target, kind):
     quorum = Quorum(2, secret=QUORUM_SECRET)
     with Forger(quorum.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as stranger:
-        # Only the first node can dial.
+        # Give the first node a dead address, so that only the first node can open a connection.
         quorum.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{stranger.port}"})
         try:
             for one in quorum.nodes:

@@ -41,7 +41,7 @@ def version(node, key):
 
 
 def without_member(response):
-    """A response's header also names the responding node."""
+    """Reduces the response's header to its revision, because the rest identifies the responding node."""
     return {**response, "header": response["header"]["revision"]}
 
 
@@ -65,7 +65,7 @@ def test_each_write_is_deduplicated_with_the_same_response_at_every_node(quorum)
     assert responses[0].keys() == {"header"}
     assert version(quorum.nodes[1], "once/key") == 0
     quorum.nodes[1].call("/session/close", {"session": session})
-    quorum.nodes[1].call("/session/close", {"session": session})  # as after a response that was lost
+    quorum.nodes[1].call("/session/close", {"session": session})  # a retry, as after a lost response
     assert refused(quorum.nodes[2].call, *writes[0], session=(session, 9)) == UNKNOWN
 
 
@@ -79,7 +79,8 @@ def test_a_refusal_is_replayed_too(quorum):
     session = opened(quorum.nodes[0])
     body = {"key": text("leased"), "value": text("x"), "lease": "4712"}
     observed = [refused(quorum.nodes[0].call, "/kv/put", body, session=(session, 1))]
-    quorum.nodes[1].call("/lease/grant", {"TTL": "60", "ID": "4712"})  # now it would succeed
+    # if executed again, the put would now succeed
+    quorum.nodes[1].call("/lease/grant", {"TTL": "60", "ID": "4712"})
     observed.append(refused(quorum.nodes[2].call, "/kv/put", body, session=(session, 1)))
     assert observed == [(404, "etcdserver: requested lease not found", 5)] * 2
     assert version(quorum.nodes[0], "leased") == 0
@@ -109,7 +110,8 @@ def test_a_response_that_is_too_large_to_be_kept_is_distinguished_from_a_missing
 def test_out_of_sequence_session_commands_are_refused(quorum):
     session = opened(quorum.nodes[0])
     body = {"key": text("order"), "value": text("x")}
-    quorum.nodes[0].call("/kv/put", body, session=(session, 7))  # sequences rise, they need not follow
+    # sequence numbers must increase, but may have gaps
+    quorum.nodes[0].call("/kv/put", body, session=(session, 7))
     assert refused(quorum.nodes[1].call, "/kv/put", body, session=(session, 6)) == STALE
     assert refused(quorum.nodes[1].call, "/kv/deleterange", body, session=(session, 7)) == (
         412, "the session's command with this sequence was another call: this one took no effect now", 9)
@@ -180,7 +182,7 @@ def test_retry_of_the_write_that_filled_the_store_reports_success(quorum):
     quorum.nodes[0].call("/kv/deleterange", {"key": text("full/"), "range_end": text("full0")})
 
     def put():
-        """What was refused had taken no sequence."""
+        """The rejected write did not use up its sequence number, so this put reuses it."""
         try:
             return quorum.nodes[0].call("/kv/put", {"key": text("full/after")}, session=(session, last + 1))
         except Refused as refusal:
@@ -190,7 +192,8 @@ def test_retry_of_the_write_that_filled_the_store_reports_success(quorum):
 
 
 def test_a_restored_cluster_knows_no_session_of_the_old_one(tmp_path):
-    """Its log goes on where the backup's was: the same index could name another client's session there."""
+    """The restored log continues from the backup, so the same log index could identify a different client's
+    session in the new cluster."""
     old, new = Quorum(1), Quorum(1)
     try:
         before = opened(old.start().nodes[0])
@@ -198,7 +201,7 @@ def test_a_restored_cluster_knows_no_session_of_the_old_one(tmp_path):
         file = tmp_path / "backup.snap"
         run("ctl", "--endpoints", f"127.0.0.1:{old.nodes[0].port}", "snapshot", "save", file)
         after = [opened(old.nodes[0]) for _ in range(20)]
-        new.nodes[0].command()  # writes its file
+        new.nodes[0].command()  # writes the node's config file
         run("ctl", "snapshot", "restore", file, "--config", new.nodes[0].config, "--revision", "1000")
         node = new.start().nodes[0]
         others = [opened(node) for _ in range(20)]
@@ -227,7 +230,7 @@ def test_a_session_is_opened_while_a_member_that_was_met_before_is_away():
         quorum.stop(check=False)
 
 
-# ---- over the death of leaders -----------------------------------------------------------------------------
+# ---- across leader failures --------------------------------------------------------------------------------
 
 
 def test_each_write_takes_effect_once_while_leaders_are_killed():
@@ -247,7 +250,7 @@ def test_each_write_takes_effect_once_while_leaders_are_killed():
         assert sum(writer.repeats for writer in writers) > 20, "nothing was repeated: it shows nothing"
         for node in quorum.nodes:
             assert versions(node, writers) == [*done, sum(done)]
-        # Each writer received the revision of its one effect.
+        # Each write received its own revision.
         observed = [revision for writer in writers for revision in writer.revisions]
         assert len(set(observed)) == len(observed)
     finally:
@@ -261,7 +264,7 @@ def test_ctl_reports_each_write_as_done_while_leaders_are_killed():
     over = threading.Event()
 
     def write(writer):
-        """How many puts there were; each must succeed."""
+        """Puts values until the test ends, and returns how many. Each put must succeed."""
         for count in itertools.count():
             if over.is_set():
                 return count

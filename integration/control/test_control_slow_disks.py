@@ -1,4 +1,4 @@
-"""A node whose disk is far behind the others neither leads nor is ready."""
+"""A node whose disk is far behind the others does not become the leader, and is not ready."""
 import pytest
 
 from harness.clock import DEADLINE

@@ -67,7 +67,8 @@ def test_etcdctl_works_over_tls(node):
                               env={"PATH": os.environ["PATH"]}, capture_output=True, text=True,
                               timeout=DEADLINE)
     assert etcdctl(ADMIN, "put", "outrider/versions/etcdctl/1", "x").stdout == "OK\n"
-    assert etcdctl(WEB, "endpoint", "status").returncode == 0  # its :authority is the whole URL
+    # this command sends the whole URL as :authority
+    assert etcdctl(WEB, "endpoint", "status").returncode == 0
     assert "permission denied" in etcdctl(WEB, "--user", "root:x", "del", "--prefix", "outrider/").stderr
     assert "permission denied" in etcdctl(WEB, "del", "--prefix", "outrider/").stderr
     assert etcdctl(WEB, "get", "--print-value-only", "outrider/versions/etcdctl/1").stdout == "x\n"
@@ -210,12 +211,12 @@ def test_a_new_sidecar_that_the_control_plane_refuses_stays_unready(mistake):
     if mistake != "no secret":
         control["secret"] = "w" * 32 if mistake == "wrong secret" else QUORUM_SECRET
     with running(Quorum(1, TlsNode, tls="mutual", secret=QUORUM_SECRET)) as quorum:
-        # The second node is down, which must not turn the refusal into an outage.
+        # The second endpoint is down. The sidecar must still report the rejection, and not an outage.
         control["endpoints"] = [f"127.0.0.1:{port}" for port in (quorum.nodes[0].port, free_port())]
         files = {"certificate": str(own.certificate), "key": str(own.key), "ca": str(ROOT.ca)}
         sidecar = Sidecar(toml_table("[node]", {"name": "a", "service": "shop"}) + toml_table("[tls]", files)
                           + toml_table("[control]", control) + route(respond={"body": "own"}))
-        sidecar.ready = lambda: True  # it never gets ready
+        sidecar.ready = lambda: True  # this sidecar never becomes ready
 
         def says_why():
             with contextlib.suppress(OSError):

@@ -1,9 +1,9 @@
 """Runs the same tests of the control plane's API against Debian's etcd-server and against `outrider control`,
 three processes each.
 
-Requests go to the members in turn, so that each test also says that what one member acknowledged all others
-know. Every test has a prefix of its own and leaves the others' keys alone; revisions only rise, so that none
-depends on the order.
+Requests go to the members in turn, so each test also shows that a write acknowledged by one member is visible
+on all others. Each test uses its own key prefix, and revisions only increase, so the tests do not depend on
+their order.
 """
 import concurrent.futures
 import json
@@ -34,7 +34,7 @@ def cluster(request):
 
 @pytest.fixture
 def at():
-    """A prefix that no other test has."""
+    """Returns a key prefix that is unique to this test."""
     return uuid.uuid4().hex[:12] + "/"
 
 
@@ -80,7 +80,7 @@ def test_numbers_are_taken_as_numbers_and_as_strings(cluster, at):
     revision = cluster.put(at, "1")
     for form in (revision, str(revision)):
         assert cluster.body("/v3/kv/range", key(at, revision=form))["count"] == "1"
-    lease = 9_007_199_254_740_993  # not a double
+    lease = 9_007_199_254_740_993  # not representable as a double
     cluster.ok("/v3/lease/grant", {"TTL": "60", "ID": str(lease)})
     cluster.put(at, "2", lease=str(lease))
     assert cluster.body("/v3/kv/range", key(at))["kvs"][0]["lease"] == str(lease)
@@ -119,7 +119,7 @@ def test_keys_only_and_count_only(cluster, at):
 @pytest.mark.parametrize("target, expected", [("KEY", "abc"), ("VERSION", "acb"), ("CREATE", "bca"),
                                               ("MOD", "abc"), ("VALUE", "bac")])
 def test_sorting(cluster, at, target, expected):
-    # Versions 2, 3, 2: the order of those that are equal is that of their keys.
+    # The keys end up with versions 2, 3 and 2. Ties are ordered by key.
     for name, value in (("b", "old"), ("c", "9"), ("a", "2"), ("a", "5"), ("b", "2"), ("b", "1"), ("c", "9")):
         cluster.put(at + name, value)
     ascending = cluster.keys(under(at, sort_order="ASCEND", sort_target=target))
@@ -199,8 +199,8 @@ def test_comparisons(cluster, at, target, field, actual, value):
              "LESS": (False, False, True)}
     for result, expected in truth.items():
         for operand, holds in zip((lower, same, higher), expected):
-            # With a read inside: etcd serves a transaction of no operations from what the member happens to
-            # know.
+            # The transaction includes a read, because etcd serves one without operations from the member's
+            # local state, which may be stale.
             response = cluster.body("/v3/kv/txn",
                                     {"compare": [compare(at, target, result, **{field: operand})],
                                      "failure": [{"request_range": key(at)}]})
@@ -247,7 +247,7 @@ def test_a_transaction_is_one_revision_and_its_ranges_see_what_it_wrote(cluster,
     assert seen["response_range"]["count"] == "2"
     assert deleted["response_delete_range"]["deleted"] == "1"
     assert plain(deleted["response_delete_range"]["prev_kvs"][0]["value"]) == "x"
-    assert nested["response_txn"]["succeeded"] is True  # comparisons see the state before
+    assert nested["response_txn"]["succeeded"] is True  # comparisons see the state before the transaction
     assert [plain(kv["key"]) for kv in after["response_range"]["kvs"]] == [at + "a", at + "b"]
     kvs = cluster.body("/v3/kv/range", under(at))["kvs"]
     assert [(kv["mod_revision"], plain(kv["value"]))
@@ -299,10 +299,10 @@ def test_leases(cluster, at):
     assert (left["ID"], left["grantedTTL"]) == (lease, "60") and 0 < int(left["TTL"]) <= 60
     assert sorted(plain(name) for name in left["keys"]) == [at + "a", at + "b"]
     assert "keys" not in cluster.body("/v3/lease/timetolive", {"ID": lease})
-    # What a member knows by itself, it may know later.
+    # Each member lists leases from its local state, which may lag behind.
     wait_until(lambda: {"ID": lease} in cluster.body("/v3/lease/leases", {}).get("leases", []), 30,
                "every member to know it")
-    cluster.put(at + "b", "free")  # without the lease it is detached
+    cluster.put(at + "b", "free")  # a put without the lease detaches the key from it
     cluster.put(at + "a", "kept", ignore_lease=True)
     assert cluster.body("/v3/kv/range", key(at + "a"))["kvs"][0]["lease"] == lease
     assert cluster.body("/v3/lease/revoke", {"ID": lease}) == {}
@@ -319,7 +319,7 @@ def test_keepalive_responds_to_each_message(cluster):
             first, second = stream.line(), stream.line()
             assert (first["ID"], first["TTL"]) == (lease, "60")
             assert second["ID"] == "4711" and "TTL" not in second
-            assert stream.line() is None  # the request has ended
+            assert stream.line() is None  # the stream ends after the request does
     cluster.ok("/v3/lease/revoke", {"ID": lease})
 
 
@@ -360,7 +360,8 @@ def test_a_watch_replays_history_and_continues_at_every_member(cluster, at):
 def test_a_watch_from_now_on_of_one_key(cluster, at):
     cluster.put(at, "before")
     member = cluster.next_member()
-    cluster.ok("/v3/kv/range", key(at), member)  # so that it has applied this: "now" is the member's
+    # makes the member catch up, because a watch starts at the member's own revision
+    cluster.ok("/v3/kv/range", key(at), member)
     with cluster.watch(key(at), member=member) as watch:
         assert watch.line()["created"]
         cluster.put(at + "other", "x")
@@ -413,7 +414,7 @@ def test_watches_of_one_stream_have_ids_and_can_be_canceled(cluster, at):
         assert lines[0]["created"] and lines[1]["created"] and lines[2]["canceled"]
         cluster.put(at + "b", "x")
         cluster.put(at + "a", "y")
-        assert watch.events(1)[0][1] == at + "a"  # nothing of the one that was cancelled
+        assert watch.events(1)[0][1] == at + "a"  # the canceled watch sends no event
 
 
 def test_a_watch_of_an_empty_range_is_refused(cluster, at):
@@ -435,13 +436,13 @@ def test_watch_from_a_future_revision_waits(cluster, at):
 
 def test_a_watch_progress_request_gets_a_notification(cluster, at):
     revision = cluster.put(at, "x")
-    # So that it has applied this: progress is the member's.
+    # This read makes the member catch up, because a progress response reports the member's own revision.
     cluster.ok("/v3/kv/range", key(at), cluster.members[0])
     if cluster.api_version < (3, 5):  # later versions do not respond on a stream without watches
         with Stream(cluster.members[0].port, "/v3/watch", {"progress_request": {}}) as watch:
             assert int(watch.line()["header"]["revision"]) >= revision - 1
     if cluster.kind == "etcd":
-        return  # its gateway responds only when the request's body has ended
+        return  # etcd's gateway responds only after the request body has ended
     with DuplexStream(cluster.members[0].port, "/watch", {"create_request": key(at)}) as watch:
         assert watch.next()["created"]
         revision = int(cluster.ok("/v3/kv/put", put(at + "other"), cluster.members[0])["header"]["revision"])
@@ -451,7 +452,7 @@ def test_a_watch_progress_request_gets_a_notification(cluster, at):
 
 
 def test_compaction(cluster, at):
-    """Last: it takes the past of every other test away."""
+    """This test comes after the others because compaction also removes their history."""
     first = cluster.put(at, "1")
     second = cluster.put(at, "2")
     cluster.ok("/v3/kv/compaction", {"revision": str(second)})
@@ -491,7 +492,8 @@ def test_status_and_members(cluster):
 
 
 def test_nothing_is_lost_when_a_member_is_killed_and_comes_back(cluster, at):
-    """The leader; the two others go on, and it learns what it missed."""
+    """Kills the leader. The other two members keep serving, and the killed one catches up after its
+    restart."""
     status = cluster.ok("/v3/maintenance/status", {})
     names = {member["ID"]: member["name"] for member in cluster.ok("/v3/cluster/member/list", {})["members"]}
     leader = int(names[status["leader"]][1:])
@@ -516,7 +518,7 @@ def test_nothing_is_lost_when_a_member_is_killed_and_comes_back(cluster, at):
 
 
 def asking(pool, cluster, path, body, member):
-    """A call that waits: its response comes later."""
+    """Starts a blocking call in the background, and returns its future."""
     return pool.submit(cluster.ok, path, body, member)
 
 
@@ -528,7 +530,8 @@ def test_a_lock_is_mutually_exclusive(cluster, at):
     leases = [lease(cluster) for _ in range(3)]
     first = cluster.body("/v3/lock/lock", {"name": b64(at), "lease": leases[0]})
     assert first == {"key": b64(f"{at}/{int(leases[0]):x}")}
-    assert cluster.body("/v3/lock/lock", {"name": b64(at), "lease": leases[0]}) == first  # it is held already
+    # this lease already holds the lock
+    assert cluster.body("/v3/lock/lock", {"name": b64(at), "lease": leases[0]}) == first
     with concurrent.futures.ThreadPoolExecutor() as pool:
         waiting = []
         for member, each in zip(cluster.members[1:], leases[1:]):
@@ -581,7 +584,7 @@ def test_election_api(cluster, at):
         assert plain(observer.line()["kv"]["value"]) == "b"
     cluster.refused("/v3/election/proclaim", {"leader": leader, "value": b64("d")}, 500, 2,
                     "election: not leader")
-    assert cluster.body("/v3/election/resign", {"leader": leader}) == {}  # which it is not any more
+    assert cluster.body("/v3/election/resign", {"leader": leader}) == {}  # it is no longer the leader
     again = cluster.ok("/v3/election/campaign", {**name, "value": b64("e"), "lease": leases[1]})["leader"]
     assert again == other.result()["leader"]
     assert plain(cluster.ok("/v3/election/leader", name)["kv"]["value"]) == "e"
@@ -596,7 +599,7 @@ def test_refusals_of_locks_and_elections_have_no_code(cluster, path, body, text)
     cluster.refused(path, body, 500, 2, text)
 
 
-# ---- a client that others wrote ----------------------------------------------------------------------------
+# ---- a third-party client ----------------------------------------------------------------------------------
 
 
 @pytest.mark.needs("etcd")

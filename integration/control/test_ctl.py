@@ -1,5 +1,5 @@
-"""`outrider ctl` against three etcd-servers and against three nodes of outrider: outputs, exit codes,
-fail-over."""
+"""Runs `outrider ctl` against three etcd servers and against three outrider nodes, and tests its output, exit
+codes and failover."""
 import concurrent.futures
 import http.server
 import json
@@ -39,7 +39,7 @@ def at():
 
 
 def done(result):
-    """The output of a command that succeeded and had nothing to complain about."""
+    """Asserts that the command succeeded with nothing on stderr, and returns its output."""
     assert (result.returncode, result.stderr) == (0, ""), result
     return result.stdout
 
@@ -50,7 +50,7 @@ def failed(result, reason):
 
 
 def rows(text):
-    """A table's rows as dictionaries."""
+    """Returns a table's rows as dictionaries."""
     heading, *lines = text.splitlines()
     names = heading.split()
     return [dict(zip(names, re.split(r"  +", line))) for line in lines]
@@ -234,7 +234,7 @@ def test_leases(cluster, at):
 
 @pytest.mark.slow
 def test_a_lease_is_kept_until_interrupted(cluster):
-    """Longer than it lasts by itself."""
+    """The command keeps the lease alive for longer than its TTL."""
     lease = cluster.ok("/v3/lease/grant", {"TTL": 4})["ID"]
     with subprocess.Popen([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "lease", "keepalive", lease],
                           text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as keeping:
@@ -267,7 +267,7 @@ def test_members_are_listed_added_and_removed(cluster):
     members = rows(done(ctl(cluster, "member", "list")))
     assert sorted(member["NAME"] for member in members) == ["m0", "m1", "m2"]
     assert {member["ROLE"] for member in members} == {"voter"}
-    # etcd refuses until all have been connected for five seconds; ctl asks again meanwhile.
+    # etcd refuses until all members have been connected for five seconds. ctl retries until then.
     result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{free_port()}", "--learner",
                  timeout=DEADLINE)
     added = done(result)
@@ -317,7 +317,7 @@ def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
         stopped = cluster.members[1]
     stopped.signal(signal.SIGSTOP)
     try:
-        for _ in range(3):  # the first to be asked is drawn
+        for _ in range(3):  # ctl picks the first endpoint at random
             assert done(ctl(cluster, "kv", "get", at, "--value-only", "--timeout", "20s")) == "1\n"
     finally:
         stopped.signal(signal.SIGCONT)
@@ -326,17 +326,19 @@ def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
 
 @pytest.mark.slow
 def test_without_a_majority_it_reports_that_nothing_was_written(cluster, at):
-    """The two that are gone cannot be reached, which says less than the third one's response."""
+    """Two nodes are unreachable. ctl must report the third node's response, which is more informative than
+    the connection errors."""
     if cluster.kind == "etcd":
         pytest.skip(not_applicable("etcd leaves it open: request timed out"))
     for index in (1, 2):
         cluster.kill(index)
     try:
-        # Until then it hands writes to the one it takes for the leader, and their outcome is unknown.
+        # Until it notices, the third node forwards writes to the former leader, and their outcome is unknown.
         wait_until(lambda: int(cluster.ok("/v3/maintenance/status", {}, cluster.members[0]).get("leader", 0))
                    == 0, 30, "the third one to know no leader")
         alone = f"127.0.0.1:{cluster.ports[0]}"
-        with concurrent.futures.ThreadPoolExecutor() as threads:  # each of them waits for a leader
+        # in parallel, because each command waits for a leader
+        with concurrent.futures.ThreadPoolExecutor() as threads:
             results = threads.map(lambda call: ctl(cluster, *call[0], **call[1]), [
                 (["kv", "put", at, "x"], {}), (["kv", "get", at], {}),
                 (["kv", "get", at, "--timeout", "12s"], {}), (["kv", "put", at, "x"], {"endpoints": alone})])

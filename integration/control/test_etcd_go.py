@@ -1,4 +1,5 @@
-"""etcd's Go client sees the same at etcd and at the control plane: credentials, URLs, many streams, locks."""
+"""etcd's Go client behaves the same against etcd and against the control plane. The tests cover credentials,
+URLs, many streams and locks."""
 import os
 import pathlib
 import shutil

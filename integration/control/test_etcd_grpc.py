@@ -1,5 +1,5 @@
-"""etcd's own clients, which speak gRPC, against outrider's control plane: etcdctl, python3-etcd3, and grpcio
-for what no client sends."""
+"""Runs etcd's own gRPC clients, etcdctl and python3-etcd3, against outrider's control plane. grpcio sends the
+requests that those clients cannot produce."""
 import concurrent.futures
 import contextlib
 import functools
@@ -25,7 +25,7 @@ from harness.sidecar import run, wait_until
 
 pytestmark = pytest.mark.needs("etcd", "etcdctl")
 
-ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # for another version than Debian's
+ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # set this to test a version other than Debian's
 Code = grpc.StatusCode
 
 
@@ -65,7 +65,7 @@ def failure(call):
 
 
 def watch(connection, name, **options):
-    """A stream whose client has no more to say."""
+    """Opens a watch stream, and closes its sending side after the create request."""
     request = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=name))
     stream = etcdrpc.WatchStub(connection).Watch(iter([request]), timeout=DEADLINE, **options)
     assert next(stream).created
@@ -87,7 +87,7 @@ def test_etcdctl_prints_the_same_for_etcd_and_for_outrider():
 
 def test_credentials_protect_nothing_and_the_log_says_so_once():
     def session(server):
-        with pytest.raises(grpc.RpcError) as raised:  # this library gives up, also with etcd
+        with pytest.raises(grpc.RpcError) as raised:  # python3-etcd3 fails with credentials, against etcd too
             etcd3.client("127.0.0.1", server.ports[0], user="ann", password="sesame", timeout=DEADLINE,
                          grpc_options=[("grpc.enable_http_proxy", 0)])
         return [raised.value.code(), raised.value.details(),
@@ -192,7 +192,8 @@ def test_etcdctl_operates_the_cluster(cluster, scheme):
 
 def test_a_backup_of_etcdctl_is_one_that_outrider_reads(cluster, tmp_path):
     revision = cluster.put("large", "x" * 900_000)
-    cluster.ok("/v3/kv/range", key("x"), cluster.members[0])  # this node has the write now
+    # makes sure that this node has applied the write
+    cluster.ok("/v3/kv/range", key("x"), cluster.members[0])
     etcdctl("http://" + at(cluster.members[0]), "snapshot", "save", tmp_path / "backup")
     assert (json.loads(run("ctl", "--json", "snapshot", "status", tmp_path / "backup").stdout)["revision"]
             == revision)
@@ -283,7 +284,7 @@ def test_calls_that_are_canceled_at_any_time_do_no_harm(cluster):
                 begun = [connection.stream_stream(f"/etcdserverpb.{name}")(iter(calls[name]),
                                                                            metadata=[("hasleader", "true")])
                          for name in draw.choices(list(calls), k=8)]
-                for call in begun[:6]:  # the others end with their connection
+                for call in begun[:6]:  # the other calls end when their connection closes
                     done.wait(draw.uniform(0, 0.02))
                     call.cancel()
 
@@ -308,7 +309,7 @@ def test_without_a_leader_only_calls_that_require_one_end(cluster):
         status = connection.unary_unary("/etcdserverpb.Maintenance/Status")
         assert (failure(lambda: status(b"", timeout=DEADLINE, **required))
                 == (Code.UNAVAILABLE, "etcdserver: no leader"))
-        # It may begin, since a leader usually comes within moments.
+        # The watch is accepted at first, because a leader is usually elected within moments.
         late = watch(connection, b"k", **required)
         assert failure(lambda: next(late)) == (Code.UNAVAILABLE, "etcdserver: no leader")
         assert health(b"", timeout=DEADLINE) == b"\x08\x02"  # NOT_SERVING

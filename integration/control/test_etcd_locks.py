@@ -42,7 +42,7 @@ TYPES = message_types()
 
 
 class Client(contextlib.AbstractContextManager):
-    """Has one connection and one lease."""
+    """A client with one connection and one lease."""
 
     def __init__(self, cluster, member, lease=None):
         self.channel = grpc.insecure_channel(f"127.0.0.1:{member.port}", [("grpc.enable_http_proxy", 0)])
@@ -170,8 +170,8 @@ def test_waiters_keep_their_places_when_the_leader_dies(ours, connect):
     held = calls[0].result().key
     dan = connect(ours, other)
     ours.members[leader].signal(signal.SIGSTOP)
-    calls[1].cancel()  # the first withdrawal is lost with the leader
-    calls.append(dan.lock("change"))  # and so is this key
+    calls[1].cancel()  # the first attempt to withdraw is lost with the frozen leader
+    calls.append(dan.lock("change"))  # the first attempt to write this key is lost too
     await_line(ours, "change", ann, cat, dan, member=one)
     ours.kill(leader)
     ours.restart(leader)

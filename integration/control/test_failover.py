@@ -28,7 +28,7 @@ HEALTH = {"path": "/healthz", "interval": "100ms", "timeout": "100ms", "unhealth
 
 
 class Ledger:
-    """A process on a port of its own, which it takes again when it is restarted."""
+    """A ledger process that keeps its port across restarts."""
 
     def __init__(self):
         self.port = free_port()
@@ -63,7 +63,7 @@ class Ledger:
 
 
 class GetLoad(Load):
-    """GETs only, of the ledger's accounts."""
+    """A load of GET requests for the ledger's accounts."""
 
     def _connection(self, client, number, count):
         while not self.stopping.is_set():
@@ -120,7 +120,7 @@ def test_failover_when_one_of_three_endpoints_is_killed():
 
 
 def test_failover_when_one_of_three_endpoints_is_frozen():
-    """One that hangs: its connections stand and say nothing."""
+    """The frozen endpoint keeps its connections open, but never responds."""
     with ledgers() as group:
         body = (route(cluster="app",
                       retry={"per_try_timeout": "200ms", "budget": {"ratio": 0.2, "min_per_second": 50}})
@@ -163,7 +163,7 @@ def test_endpoint_that_always_returns_500_is_ejected_without_client_errors():
 
 
 def test_endpoint_that_always_returns_500_without_retries():
-    """The client sees at most as many as it takes (and the requests that were in flight)."""
+    """Clients see only the five failures that it takes to eject the endpoint."""
     with ledgers() as group:
         group[2].control(fail_percent=100, fail_status=500)
         body = (route(cluster="app") + cluster("app", *[one.port for one in group], balance="round-robin",
@@ -174,8 +174,8 @@ def test_endpoint_that_always_returns_500_without_retries():
 
 
 def test_recovers_from_a_total_outage():
-    """The upstreams are offered at most 1.2 times the requests, and success is back within two health
-    intervals."""
+    """During the outage, the upstreams receive at most 1.2 times the number of client requests. Afterward,
+    requests succeed again within two health check intervals."""
     interval = 0.2
     state = {"status": 503}
     offered = []
@@ -188,7 +188,8 @@ def test_recovers_from_a_total_outage():
 
     with endpoints(script, script, script) as group:
         health = {**HEALTH, "interval": f"{int(interval * 1000)}ms", "healthy_after": 2}
-        # Without health the requests find out; with it they are refused before. Both must hold.
+        # Without health checks, requests discover the outage themselves. With health checks, they are
+        # rejected earlier. The limits must hold in both cases.
         for checks in ({}, {"health": health}):
             state["status"] = 503
             offered.clear()
@@ -229,7 +230,8 @@ def test_recovers_from_a_total_outage():
 
 
 def test_recovers_from_a_connection_outage():
-    """All endpoints gone, then back: with hold no client notices."""
+    """All endpoints go down and come back. The sidecar holds requests meanwhile, so no client sees an
+    error."""
     with contextlib.ExitStack() as stack:
         numbers = [free_port() for _ in range(2)]
         up = [stack.enter_context(ScriptedUpstream(port=number)) for number in numbers]
@@ -254,8 +256,8 @@ def test_recovers_from_a_connection_outage():
 
 
 def test_error_statuses_do_not_eject_all_endpoints():
-    """Every endpoint responds with 500: half of them at most are out, and what is left is offered the
-    requests once."""
+    """Every endpoint responds with 500. At most half of them are ejected, and the retry budget limits the
+    extra load on the rest."""
     with endpoints(*[status(500)] * 4) as group:
         body = (route(cluster="app",
                       retry={"on": ["5xx"], "attempts": 3, "budget": {"ratio": 0.2, "min_per_second": 0}})

@@ -1,5 +1,5 @@
-"""The disk that quorum_view.py puts under nodes: what it knows is what is there, and what a power loss leaves
-is what was synced."""
+"""Tests the simulated disk that quorum_view.py gives to nodes. Its model must match the real files,
+and synced data must survive a power loss."""
 import errno
 import random
 import subprocess
@@ -18,7 +18,7 @@ ROOT = "/d"
 
 
 def records(*operations):
-    """(letter, fd, number, first, second)"""
+    """Encodes operations of the form (letter, fd, number, first, second). The last two are optional."""
     return b"".join(RECORD.pack(ord(letter), fd, number, len(first), len(second)) + first + second
                     for letter, fd, number, first, second in ((*given, b"", b"")[:5] for given in operations))
 
@@ -41,11 +41,11 @@ SYNC_TOP = [TOP, ("S", 3, 2), ("E", 3, 2)]
 
 @pytest.mark.parametrize("operations, durable", [
     (FILE, {}),
-    (FILE + SYNC_FILE, {}),  # its name is lost
+    (FILE + SYNC_FILE, {}),  # the directory was not synced, so the file is lost
     (FILE + SYNC_TOP, {"a": b""}),
     (FILE + SYNC_FILE + SYNC_TOP, {"a": b"one"}),
-    (FILE + SYNC_FILE[:1] + SYNC_TOP, {"a": b""}),  # the sync did not end
-    # Written beside the sync.
+    (FILE + SYNC_FILE[:1] + SYNC_TOP, {"a": b""}),  # the sync did not finish
+    # This write happened while the sync was in progress.
     (FILE + SYNC_TOP + [("S", 4, 7), ("W", 4, 3, b"two"), ("E", 4, 7)], {"a": b"one"}),
     (FILE + SYNC_FILE + SYNC_TOP + [("T", 4, 1)], {"a": b"one"}),
     (FILE + SYNC_FILE + SYNC_TOP + [("R", -1, 0, b"/d/a", b"/d/b")], {"a": b"one"}),
@@ -60,7 +60,8 @@ def test_unsynced_writes_are_lost(operations, durable):
 
 
 def test_unsynced_writes_may_survive_in_part(rng):
-    """Whatever is left: names in their order, and bytes that were there at some time."""
+    """Files survive in the order of their creation, and contain only bytes that were written at some point,
+    or zeros."""
     found = set()
     for _ in range(300):
         disk = disk_of(*FILE, *SYNC_FILE, *SYNC_TOP, ("W", 4, 0, b"2" * 1500), ("T", 4, 700),
@@ -90,8 +91,8 @@ def test_partial_record_is_dropped():
 
 
 def test_next_process_syncs_the_unsynced_writes_of_a_killed_process(tmp_path):
-    """It was killed behind an unlink, a rename, a write and before their records: another went on with the
-    files, and synced."""
+    """A process is killed after an unlink, a rename and a write, but before it has recorded them. The next
+    process continues with the same files and syncs them."""
     known = FILE + SYNC_FILE + SYNC_TOP + [("O", 5, 1, b"/d/b.tmp"), ("W", 5, 0, b"two"), ("S", 5, 3),
                                            ("E", 5, 3)] + SYNC_TOP
     for synced, durable in (False, {"a": b"one", "b.tmp": b"two"}), (True, {"b": b"two", "c": b"three"}):

@@ -114,12 +114,12 @@ def test_a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
 @pytest.mark.slow
 def test_an_idle_sidecar_writes_nothing(service):
     one, = service.start(size=1)
-    # A slow start leaves an alert in the report for 5 s.
+    # Wait until the report has no alerts. A slow start leaves one there for 5 s.
     until(service, lambda found: service.keys("seen") and "alerts" not in service.keys("reports")[one.member],
           "its last write")
     before = service.quorum.revision()
     clock.sleep(12)
-    # A starved sidecar loses its lease, and registers again.
+    # On an overloaded machine, the sidecar may lose its lease and register again, which is a write.
     assert service.quorum.revision() == before or "the registration has ended" in one.log(None)
 
 

@@ -126,5 +126,5 @@ def test_3000_sidecars_load_in_a_second_and_delay_no_write(node, browser, servic
         print(f"\n{services} services, {alerts} alerts each: {len(pages[0].result()[1]) // 1000} kB in "
               f"{response:.2f} s, loaded in {load:.2f} s, refreshed in {refresh / 1000:.2f} s; {len(writes)} "
               f"writes meanwhile, p90 {usual * 1000:.0f} ms, slowest {max(writes) * 1000:.0f} ms")
-    # A page that was built on the node's loop would let about one write pass for each page.
+    # If pages were rendered on the node's event loop, only about one write would complete per page.
     assert response < 1 and load < 3 and len(writes) > 2 * len(pages)

@@ -1,4 +1,5 @@
-"""How long `outrider ctl fleet` takes for 3,000 sidecars, and what idle sidecars cost the control plane."""
+"""Measures how long `outrider ctl fleet` takes for 3,000 sidecars, and the load that idle sidecars put on the
+control plane."""
 import json
 
 import pytest
@@ -19,7 +20,7 @@ ALERT = "Route inbound/payments: 1234 of 5678 requests failed in the last minute
 @pytest.mark.parametrize("alerts", [0, 10])
 @pytest.mark.parametrize("kind", QUORUMS)
 def test_3000_sidecars_are_shown_in_a_second(kind, alerts, capsys):
-    """The sidecars are copies of a real sidecar's keys."""
+    """The test simulates the sidecars by copying one real sidecar's keys in the control plane."""
     with Service(KINDS[kind](1)) as service:
         service.start(size=1)
         wait_until(lambda: service.keys("seen"), DEADLINE, "its key", POLL_INTERVAL)
@@ -57,5 +58,5 @@ def test_an_idle_sidecar_calls_the_control_plane_once_in_three_seconds(capsys):
         each, writes = (calls() - before) / len(sidecars), service.quorum.revision() - revision
     with capsys.disabled():
         print(f"\nan idle sidecar in {seconds} s: {each:.1f} calls, {writes} writes")
-    # The window may catch one more renewal, and one more check of the watch.
+    # The measurement period may include one extra renewal and one extra check of the watch.
     assert writes == 0 and each <= seconds / 3 + 2

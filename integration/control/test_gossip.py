@@ -39,7 +39,7 @@ def dropped(member, reason):
 def test_callers_follow_the_members_of_a_service(start):
     a, b, c = group(start, "abc", drain={"delay": "500ms"})
     caller = start(Member("caller", [f"localhost:{b.gossip_port}"], service="shop"))
-    assert caller.reached() == ["a", "b", "c"]  # as soon as it is ready
+    assert caller.reached() == ["a", "b", "c"]  # it knows all endpoints as soon as it is ready
     assert "trust_forwarded" not in a.log(), "a calling sidecar is no load balancer"
     assert caller.ctl("members").stdout.splitlines()[1].split() == ["a", "ledger", "alive", "yes", a.endpoint,
                                                                     a.gossip_at]
@@ -53,11 +53,11 @@ def test_callers_follow_the_members_of_a_service(start):
     wait_until(lambda: all(one.members("dead") == ["a"] and a.endpoint not in one.endpoints()
                            for one in (b, c, caller)))
     assert scrape(caller).value("outrider_gossip_members", state="dead") == 1
-    a.start()  # it has no `join`: the others find it
+    a.start()  # it has no `join` setting, so the others must find it
     agree([a, b, c, caller])
     assert len(json.loads(caller.ctl("members", "--json").stdout)["members"]) == 4
 
-    # Members that leave in order are no losses, so more than half may go.
+    # Members that leave gracefully do not count as failures, so more than half of them may leave.
     for one in (b, c):
         one.signal(signal.SIGTERM)
     assert b.wait() == c.wait() == 0
@@ -178,7 +178,7 @@ def test_forged_replayed_truncated_and_oversized_packets_are_ignored(start, rng)
         assert dropped(a, "busy") >= 22 and a.log(None).count("cannot decrypt") == 1
         spy.sendto(ack[0], ("127.0.0.1", c.gossip_port))
         wait_until(lambda: dropped(c, "other_receiver") == 1)
-        a.stop()  # with the connections open
+        a.stop()  # stop while the connections are still open
 
 
 def test_marks_take_endpoints_out_for_all_but_never_more_than_half(start):
@@ -238,7 +238,7 @@ def test_a_check_result_counts_only_for_the_same_check(start):
                                                     body=b"")) as upstream:
         health = {"path": "/well", "interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"}
         _, b = group(start, "ab", more=cluster("app", upstream.port, health=health))
-        clock.sleep(0.5)  # check results arrive
+        clock.sleep(0.5)  # let the health check results arrive
         assert b.reload(b.body.replace("/well", "/typo"))[0] == 200
         wait_until(lambda: set(b.endpoints("app").values()) == {"unhealthy"})
 
@@ -261,7 +261,8 @@ def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_pat
         assert done.returncode == 0, done.stdout + done.stderr
 
         def given():
-            # On a busy machine a newcomer may turn to the control plane before it has joined.
+            # The caller retries this, because on a busy machine a new member may ask the control plane before
+            # it has joined the gossip group.
             b = member("b", [a])
             wait_until(lambda: b.get().body == b"new" and a.endpoint in b.endpoints())
             b.stop()
@@ -304,7 +305,7 @@ def test_gossip_begins_with_a_start_and_needs_its_port(start):
 
 @pytest.mark.slow
 def test_a_random_mix_ends_in_agreement(start, rng):
-    """OUTRIDER_GOSSIP_STEPS=2000 makes it long."""
+    """Set OUTRIDER_GOSSIP_STEPS=2000 for a long run."""
     health = {"kind": "tcp", "interval": "100ms", "timeout": "100ms", "prober": "emergent-leader"}
     checked = cluster("checked", discover="gossip:ledger", health=health)
     members = group(start, "abcd", more=checked)
@@ -337,7 +338,7 @@ def test_a_random_mix_ends_in_agreement(start, rng):
 
 @pytest.fixture(scope="module")
 def scenes():
-    """They mostly wait, so they run side by side."""
+    """Starts all scenarios in parallel, because they spend most of their time waiting."""
     with contextlib.ExitStack() as stack:
         started = {name: stack.enter_context(subprocess.Popen(
             [sys.executable, "-B", "-m", mesh_scenes.__name__, name], text=True,

@@ -10,7 +10,8 @@ pytestmark = pytest.mark.slow
 
 RARE = {"path": "/rare"}
 GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)
-# One request in 30 is too few for the rules about whole sidecars, if it is rejected or redirected.
+# One request in 30 goes to /rare. If it is rejected or redirected, that is too little to trigger the rules
+# that judge a sidecar's whole traffic.
 PATHS = ["/"] * 29 + ["/rare"]
 
 

@@ -26,7 +26,7 @@ DOMAIN = "spiffe://cluster.local/ns"
 
 
 class Machine(Process):
-    """Its process is the node. `file` holds the tables of its control.toml."""
+    """A simulated machine that runs one node. `file` holds the tables of its control.toml."""
 
     name = "machine"
 
@@ -105,7 +105,8 @@ def start_all(*machines):
 
 
 def assert_whole(*machines):
-    """Exactly these machines vote, and each has the key that the first guide wrote."""
+    """Asserts that exactly these machines are voters, and that each has the key that the first guide
+    wrote."""
     def voters():
         return set(re.findall(r"voter +http://([\d.]+):", machines[0].run("outrider ctl member list")))
     wait_until(lambda: voters() == {machine.address for machine in machines}, DEADLINE, "the voters", 0.1)

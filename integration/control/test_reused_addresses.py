@@ -1,4 +1,5 @@
-"""A request reaches the service that it was meant for, also when another service has an endpoint's address.
+"""A request reaches the service that it was meant for, even if another service has taken over an endpoint's
+address.
 
 The tests write the registry themselves, so that it lists a wrong address for as long as they need.
 """
@@ -38,7 +39,8 @@ def echo(exchange):
 
 
 def callee(service, port, more="", inbound=None, **keys):
-    """Trusts its clients, so that only the removal of the header keeps it from the service."""
+    """Returns the sidecar of a called service. It trusts its clients, so the header stays away from the
+    service only if the sidecar explicitly removes it."""
     return Sidecar(toml_table("[node]", {"service": service}) + tls_section(LEDGER.directory) + more
                    + route(cluster="app", **keys) + cluster("app", port),
                    inbound={"trust_forwarded": True, "tls": "optional", **(inbound or {})})
@@ -57,7 +59,8 @@ class Fleet:
 
     @contextlib.contextmanager
     def shop(self, *ports, routed=None, more="", itself=False, **keys):
-        """Yields a caller for which the registry lists `ports`, by default the mail's and the ledger's."""
+        """Yields a calling sidecar whose registry lists `ports`. By default, these are the ports of the mail
+        service and the ledger."""
         prefix = f"test-{next(NUMBERS)}/"
         ports = ports or (self.mail.port, self.ledger.port)
         for port in ports:
@@ -215,7 +218,7 @@ def test_an_endpoint_returns_only_with_the_right_service(fleet, health):
         clock.sleep(1)
         assert send(shop, json_bytes(b"x")).status == 503 and refusals(shop) == 1
         assert REASON in shop.admin("/overview").body.decode()
-        # The probes are no requests for either service.
+        # Health probes do not count as requests to either service.
         assert scrape(mail).sum("outrider_http_requests_total") == 1
         assert mail.reload(fleet.ledger.body)[0] == 200
         wait_until(lambda: endpoints(shop)[mail.port]["state"] == "healthy", 30, "the return")
@@ -262,7 +265,8 @@ FORGERIES = {
 
 @pytest.mark.parametrize("way", FORGERIES)
 def test_a_service_cannot_forge_the_refusal(fleet, way):
-    """The ledger's route removes Via, so that only the removal of the header protects the caller."""
+    """The ledger's route removes Via, so the caller is protected only if the ledger's sidecar also removes
+    the forged header."""
     fleet.ledger_app.clear(forge)
     rules = {"remove": ["Via"], "set": {FIELD: "refused"}} if way == "plain" else {"remove": ["Via"]}
     key = [("Idempotency-Key", "one")] if way == "stored" else []
@@ -280,13 +284,15 @@ def test_a_refusal_does_not_travel_back_along_a_chain(fleet):
     with fleet.shop(fleet.mail.port) as shop:
         response = shop.get(method="POST", body=b"x", fields=[(FIELD, "shop")])
         assert response.status == 503 and not response.all(FIELD)
-    # A cluster with fixed endpoints names no service, so its server has nothing to refuse.
+    # Requests to a cluster with fixed endpoints name no service, so a 421 from its server is an ordinary
+    # response.
     with app(script=forge) as server, callee("ledger", server.port) as ledger:
         assert ledger.get(method="POST", body=b"x").status == 421 and len(server.heads) == 1
 
 
 def test_another_proxy_gets_a_large_body_and_passes_on_no_refusal(fleet):
-    """Another proxy sends no go-ahead, and adds Via to the response of its service."""
+    """A proxy other than Outrider does not answer outrider-go-ahead, and it adds Via to its service's
+    response."""
     def proxy(exchange):
         exchange.reply(421, exchange.read_body(), [*REFUSAL, (b"Via", b"1.1 ledger-0")])
 
@@ -296,5 +302,5 @@ def test_another_proxy_gets_a_large_body_and_passes_on_no_refusal(fleet):
             response = ask(client, method="POST", body=LARGE)
             assert (response.status, response.body == LARGE, response.all(FIELD)) == (421, True, [])
         assert [head.all(FIELD) for head in server.heads] == [[b"ledger"]] * 2
-        # Only a connection's first request asks.
+        # Only the first request on a connection asks for the go-ahead.
         assert [bool(head.all("outrider-go-ahead")) for head in server.heads] == [True, False]

@@ -1,4 +1,5 @@
-"""What a sidecar serves after a restart (docs/reference/rollouts.md, "What a sidecar serves").
+"""Tests what a sidecar serves after a restart (docs/reference/rollouts.md, "What a sidecar
+serves").
 
 The unit tests of Participant cover the retry after a minute.
 """
@@ -30,8 +31,8 @@ def gets_ready(sidecar):
 
 
 def restart_without_the_variable(sidecar):
-    """The sidecar then cannot serve READS_A_VARIABLE, because its local config file no longer reads that
-    variable."""
+    """Restarts the sidecar with a local config file that no longer reads the variable. The sidecar then
+    cannot serve READS_A_VARIABLE."""
     sidecar.kill()
     sidecar.routes = sidecar.routes.replace(READS_A_VARIABLE, says("own"))
     sidecar.start()
@@ -173,7 +174,7 @@ def test_a_suspended_sidecar_does_not_lead(service):
     service.apply(guarded + READS_A_VARIABLE, "--now").ends(0)
     wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)
     restart_without_the_variable(one)
-    clock.sleep(8)  # the last leader's lease ends
+    clock.sleep(8)  # let the last leader's lease expire
     assert is_suspended(one) and not leads()
     service.apply(guarded + says("two"), "--now").ends(0)
     wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)

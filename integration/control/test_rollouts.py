@@ -1,11 +1,11 @@
-"""Rollouts and the registry with real processes, on outrider's quorum and on Debian's etcd-server.
+"""Tests rollouts and the registry with real processes, on outrider's control plane and Debian's etcd-server.
 
-This runs them at full size:
+This command runs the tests at full size:
 
     OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration python3 -m control.test_rollouts --sidecars
     30 --namespaces [pytest's arguments]
 
-OUTRIDER_LONG=1 makes the random mix long, and the crowd 2,000.
+OUTRIDER_LONG=1 makes the randomized test longer, and simulates 2,000 sidecars.
 """
 import argparse
 import asyncio
@@ -44,7 +44,8 @@ def kind(request):
 
 
 class Scale:
-    """Says how many sidecars a service has, and on which network. The script passes one as a plugin."""
+    """The number of sidecars in a service, and their network. When this file runs as a script, it passes an
+    instance to pytest as a plugin."""
 
     def __init__(self, size=3, network=None):
         self.__name__ = "scale"  # pytest's name for the plugin
@@ -190,13 +191,14 @@ def test_a_frozen_control_plane_expires_no_registration(service):
     service.start()
     service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.quorum.members[0].signal(signal.SIGSTOP)
-    # A closed port makes one sidecar unready. It cannot report that, so its lost lease is its second failure.
+    # Routing to a closed port makes one sidecar unready. Its attempt to report that fails, so losing its
+    # lease is its second failure.
     writer = service.sidecars[0]
     writer.routes = route(cluster="app") + cluster("app", 9)
     assert writer.reload()[0] == 200
     for sidecar in service.sidecars:
         sidecar.wait_for_log("the registration has ended")
-    clock.sleep(3)  # all leases are overdue
+    clock.sleep(3)  # by then, all leases are past their TTL
     service.quorum.members[0].signal(signal.SIGCONT)
     service.quorum.put("behind the expiries")
     assert service.quorum.get("idle") == "x" and len(service.keys("registry")) == service.size
@@ -432,7 +434,7 @@ def test_callers_leave_a_sidecar_that_drains(service):
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3])
 def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
-    """Kills `ctl` at any step, beside restarts, reloads and the loss of one of three nodes."""
+    """Kills `ctl` at random steps, while sidecars restart and reload and one of three nodes fails."""
     print(f"OUTRIDER_SEED={SEED}")
     rng = random.Random(SEED)
     sidecars = service.start(says("own") + STORE)
@@ -441,7 +443,7 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
     refused = set()
     for turn in range(200 if LONG else 10):
         command = service.apply(rng.choice(("", "", KEYED)) + says(str(turn)), *rng.choice(((), ("--now",))))
-        clock.sleep(rng.uniform(0, 0.3))  # any moment
+        clock.sleep(rng.uniform(0, 0.3))  # pick a random point in the rollout
         victim, node = rng.choice(sidecars), rng.randrange(3)
         rng.choice((victim.kill, victim.end, lambda one=victim: one.signal(signal.SIGHUP),
                     service.quorum.members[node].kill))()
@@ -461,7 +463,7 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
         refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}
     wait_until(lambda: "next" not in service.keys("rollouts"), DEADLINE, "the end of the last proposal",
                POLL_INTERVAL)
-    # Three kills may have suspended a sidecar.
+    # Being killed three times may have suspended a sidecar.
     service.registered(ready=False)
     service.apply(says("last"), "--now").ends(0)
     service.all_say("last")
@@ -470,7 +472,7 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
 
 
 def test_large_config_version_arrives_intact(scale, kind):
-    large = says("large") + "\t" * 500_000  # JSON doubles each tab
+    large = says("large") + "\t" * 500_000  # each tab takes two bytes in JSON
     with Service(KINDS[kind](1), scale.size, scale.network) as service:
         service.start()
         with service.traffic() as statuses:

@@ -1,6 +1,7 @@
-"""A rollout removes no safety unasked, and stores no secret (docs/reference/rollouts.md, "Safety checks").
+"""A rollout does not remove a protection unless the operator allows it, and does not store secrets
+(docs/reference/rollouts.md, "Safety checks").
 
-tests/config/guardrails_test.cc has the ways to lose a safety.
+tests/config/guardrails_test.cc covers the individual ways to lose a protection.
 """
 import json
 import signal
@@ -86,7 +87,7 @@ def test_a_deployed_file_that_a_version_overrides_raises_an_alert(service, way_o
     wait_until(lambda: "changed: version 1 overrides" in service.ctl("status").ends(0), DEADLINE,
                "the warning", POLL_INTERVAL)
 
-    # A ConfigMap changes without a reload.
+    # The file changes without a reload, as a mounted ConfigMap does.
     first.routes = closing
     first.write()
     wait_until(lambda: "overrides" in alerts(first), DEADLINE, "the alert", POLL_INTERVAL)

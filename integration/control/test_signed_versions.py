@@ -1,4 +1,5 @@
-"""Signed versions, and their way by gossip (docs/reference/signed-versions.md)."""
+"""Tests signed config versions and their distribution by gossip
+(docs/reference/signed-versions.md)."""
 import hashlib
 import json
 import os
@@ -185,7 +186,8 @@ def test_an_apply_right_after_a_restore_reaches_old_and_new_sidecars(service, ke
 
 
 def attack(service, key):
-    """Members with the gossip key offer an old commit, one of another prefix, and one of another key."""
+    """Attackers who have the gossip key offer three commits: an old one, one for another prefix, and one
+    signed with another key."""
     before = service.words()
     stranger = SigningKey(service.directory / "stranger")
     for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99), (stranger, "outrider/", 99)):

@@ -1,4 +1,5 @@
-"""With the default check, callers keep a service whose responses take 3 s, and drop one that is frozen."""
+"""With the default health check, callers keep using a service whose responses take 3 s, and stop using one
+that is frozen."""
 import pytest
 
 from harness import clock
@@ -9,7 +10,7 @@ from harness.sidecar import cluster, route, wait_until
 
 pytestmark = pytest.mark.slow
 
-# Five slow responses outlast three checks and `hold`, after which a replica would turn unready.
+# Five slow responses take longer than three checks plus `hold`, which is when a replica would become unready.
 ROUNDS = 5
 
 
@@ -53,7 +54,7 @@ def test_discovery_with_a_shared_prober():
         clock.sleep(10)
         assert not any("is unhealthy" in member.log(None) for member in members)
 
-        # After two quick checks, only the prober checks again.
+        # After two fast checks, only the prober keeps checking.
         ledger.delay = 0
         clock.sleep(5)
         ledger.hangs = True

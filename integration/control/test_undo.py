@@ -25,7 +25,8 @@ def kind(request):
 
 
 def run_printed(service, output):
-    """Runs the command at the end of a refusal, and waits until the sidecars have reported the result."""
+    """Runs the command that the error message suggests in its last line, and waits until the sidecars have
+    reported the result."""
     words = shlex.split(output.splitlines()[-1].partition("run: outrider ")[2])
     subprocess.run([PROGRAM, *words], check=True, timeout=DEADLINE)
     settled(service)
@@ -82,7 +83,7 @@ def test_a_rollback_needs_the_same_allow_and_prints_its_command(service):
     assert set(service.words()) == {"plain"} and service.keys("versions")["3"]["by"] == "Ann O'Hara"
     service.ctl("undo", "--to", 0).ends(0)
     settled(service)
-    # Only the sidecar knows that its file has got keys since.
+    # Only the sidecar knows that its local config file has gained idempotency settings since then.
     first.routes = KEYED + says("edited") + STORE
     first.write()
     first.signal(signal.SIGHUP)
@@ -121,6 +122,6 @@ def test_a_dry_run_asks_all_and_changes_nothing(service):
     service.apply(says("two"), "--dry-run", "--allow", "keys").ends(1, "--now")
     service.apply(says("two"), "--dry-run", "--allow", "keys", "--now").ends(0)
     assert state() == before and "rejects" not in service.ctl("status").ends(0)
-    # The yes to the dry run must not count for the same text without --allow.
+    # The sidecars' approval of the dry run must not carry over to the same config without --allow.
     service.apply(says("two"), "--now").ends(1, "--allow keys")
     service.apply(says("two"), "--now", "--allow", "keys").ends(0, "serve version 3")

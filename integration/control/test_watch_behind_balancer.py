@@ -1,4 +1,5 @@
-"""A watch leaves a node that has failed, although the balancer's other connections reach a good node."""
+"""A watch behind a load balancer moves away from a failed node, even though the client's other connections
+reach a healthy one."""
 import contextlib
 import socket
 import threading
@@ -25,7 +26,8 @@ def test_a_watch_leaves_a_failed_node(fault):
         balancer = Relay("127.0.0.1", bad.port, passing)
         stack.callback(balancer.socket.shutdown, socket.SHUT_RDWR)
 
-        # A watch from a revision reads nothing first, so only its stream reaches the bad node.
+        # A watch that starts from a revision makes no initial read, so only its stream reaches the failed
+        # node.
         watch = Command([PROGRAM, "ctl", "--endpoints", balancer.address, "watch", "key", "--revision", "1",
                          "--count", "2"]).start()
         stack.callback(watch.kill)

@@ -1,4 +1,5 @@
-"""A progress notice speaks for all watches of its stream, so no event at or below its revision follows."""
+"""A progress notification applies to all watches on its stream, so no event at or below its revision may
+follow it."""
 import json
 
 import pytest
@@ -30,7 +31,7 @@ def send_together(stream, *messages):
 
 
 def read_to_notice(stream):
-    """Returns the revision of the next notice, and those of the events before it."""
+    """Returns the revision of the next progress notification, and the revisions of the events before it."""
     seen = []
     while (message := stream.next()).get("watch_id") != "-1":
         seen += [int(event["kv"]["mod_revision"]) for event in message.get("events", ())]
@@ -38,7 +39,7 @@ def read_to_notice(stream):
 
 
 def test_a_notice_waits_for_a_watch_that_fell_behind_after_the_request(node):
-    # The backlog is larger than the socket's buffers, so the notice waits until the client reads.
+    # The backlog is larger than the socket's buffers, so the notification waits until the client reads.
     backlog = fill(node, "old", 24)
     with node.stream("/watch") as stream:
         send_together(stream, create("new"), {"progress_request": {}}, create("old", backlog[0]))
@@ -56,7 +57,7 @@ def test_a_notice_waits_for_a_watch_that_was_created_after_the_request(node):
 
 
 def test_a_node_that_lags_reports_no_progress_below_the_start_of_a_watch(node):
-    """etcd's clients would resume there, and get events twice."""
+    """Otherwise, etcd's clients would resume from that revision, and receive events twice."""
     revision = int(node.put("lagging", "")["header"]["revision"])
     with node.stream("/watch") as stream:
         send_together(stream, create("idle", revision + 3), {"progress_request": {}}, create("other"))

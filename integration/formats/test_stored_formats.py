@@ -1,4 +1,4 @@
-"""This version opens what the previous release has written, or has kept from the releases before it.
+"""This version can read the data that the previous release wrote, or carried over from earlier releases.
 
 Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
 
@@ -56,7 +56,7 @@ def shop_body(port):
 
 
 def sidecar_that_trusts(service, public_key):
-    """Returns a sidecar that takes only signed versions. It has not started yet."""
+    """Returns a sidecar that accepts only signed config versions. It has not started yet."""
     sidecar = service.new("ledger-0")
     sidecar.control += f'rollout_keys = ["{public_key}"]\n'
     service.sidecars = [sidecar]
@@ -84,7 +84,7 @@ def load(store, dump):
     elif store.postgres:
         store.postgres.sql("DROP SCHEMA outrider CASCADE")
         store.postgres.sql(dump.read_text())
-        store.postgres.apply_schema()  # as in an upgrade
+        store.postgres.apply_schema()  # as an operator does during an upgrade
     else:
         shutil.copytree(dump, store.directory, dirs_exist_ok=True)
 
@@ -178,7 +178,8 @@ def test_a_control_plane_has_its_stored_keys_and_leases(stored, source):
 
 
 def save(store, dump):
-    """Both servers' dumps are plain commands, which their older versions read too."""
+    """Dumps the store. Redis and PostgreSQL are both dumped as plain commands, which their older versions can
+    read too."""
     if store.redis:
         store.redis.ask("CONFIG", "SET", "aof-use-rdb-preamble", "no")
         store.redis.ask("BGREWRITEAOF")
@@ -214,7 +215,8 @@ def write_keys(kind, folder):
 
 
 def write_packs(folder):
-    """A small store has small packs. Further keys push the first two out of the log."""
+    """Writes a store with packs. A small store has small packs, so a few more keys push the first two keys
+    out of the log and into a pack."""
     with StoreKind("log", max_memory="1MiB") as store, endpoints(sends_receipt) as (app,):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             for key in "packed", "forgotten", *(f"further-{number}" for number in range(150)):
@@ -228,7 +230,8 @@ def write_packs(folder):
 
 
 def write_quorum(folder):
-    """A second node makes the first one write its file `peers`, and a change of members."""
+    """Writes a node's data. A temporary second node ensures that the data includes the `peers` file and a
+    membership change."""
     quorum = Quorum(2, snapshot_entries=100).start()
     node, other = quorum.nodes
     node.call("/lease/grant", {"ID": LEASE, "TTL": 86400})

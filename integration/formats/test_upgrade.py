@@ -84,7 +84,8 @@ def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
         stack.callback(ended.set)
         clients = [pool.submit(pay_twice_each, number) for number in range(CLIENTS)]
         await_payments()
-        # The operator upgrades before the schema, goes back, and upgrades after it.
+        # The operator upgrades Outrider before the schema, rolls it back, and upgrades it again after the
+        # schema.
         replace_with(PROGRAM)
         if store.postgres:
             store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))

@@ -1,4 +1,5 @@
-"""A Django shop in one file, with sessions, CSRF protection and a plain HTML form. It knows nothing of keys.
+"""A Django shop in one file, with sessions, CSRF protection and a plain HTML form. It has no support for
+idempotency keys.
 
 Each order is a line in the file `orders`. The view is slow: it returns when the file `gate` exists.
 """

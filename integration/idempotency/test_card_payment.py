@@ -23,7 +23,8 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
 
 
 class CardNetwork(ScriptedUpstream):
-    """Charges once for each key. `respond` follows the charge, and a test may replace it."""
+    """A payment provider that charges once for each key. It calls `respond` after the charge, and a test may
+    replace that function."""
 
     def __init__(self):
         super().__init__(self.charge)
@@ -64,7 +65,7 @@ def card_shop(postgres, network):
 
 @pytest.fixture
 def shop(postgres, network):
-    """The shop is not started yet."""
+    """Returns a shop that has not been started yet."""
     create_tables(postgres)
     return card_shop(postgres, network)
 
@@ -109,7 +110,7 @@ def test_an_atomic_request_leaves_no_trace_of_its_charge(postgres, network, shop
 
 def test_a_standby_that_lacks_the_intent_charges_no_card_again(postgres, network, sidecar):
     standby = standby_of(postgres)
-    # Without this file, the copy starts as a primary, and never gets the later commits.
+    # Removing this file makes the copy start as a primary, so it never gets the later commits.
     (standby.data / "standby.signal").unlink()
     with network.timing_out():
         assert pay_by_card(sidecar).status == 500

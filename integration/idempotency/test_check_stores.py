@@ -1,4 +1,4 @@
-"""`outrider check` judges real sidecars on a real PostgreSQL. A script stands in for kubectl."""
+"""Runs `outrider check` against real sidecars on a real PostgreSQL. A script stands in for kubectl."""
 import json
 import os
 import subprocess

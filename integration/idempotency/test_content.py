@@ -1,4 +1,5 @@
-"""`mode = "content"`: a POST without a key is its own key. What depends on the store runs with each kind."""
+"""Tests `mode = "content"`, which deduplicates a POST without an idempotency key by its content. Tests that
+depend on the store run with each kind of store."""
 import contextlib
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -121,7 +122,8 @@ def test_write_at_one_replica_supersedes_a_write_at_another(subject):
         one, alice = subject.serve(app.port), person()
         with sidecar_with(subject.store, keyed_body(app.port, CONTENT, match=PAY) + REST) as two:
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
-            # The write must not leave early because the machine is busy.
+            # Stop the clock, so that a delay on a busy machine does not cause the store write to be sent
+            # early.
             with clock.stopped(settled=False):
                 post(two, target="/other", fields=alice)
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
@@ -287,7 +289,7 @@ def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
         app.defer_accepts()
-        # The write must not leave early because the machine is busy.
+        # Stop the clock, so that a delay on a busy machine does not cause the store write to be sent early.
         with clock.stopped(settled=False):
             keyed = post(sidecar, key, fields=alice)
         first = post(sidecar, fields=alice)

@@ -1,4 +1,5 @@
-"""A double click in Chromium on a plain HTML form, before a Django that knows nothing of keys."""
+"""Tests a double click in Chromium on a plain HTML form. The Django application has no support for
+idempotency keys."""
 import pathlib
 import subprocess
 

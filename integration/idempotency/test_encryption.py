@@ -1,4 +1,4 @@
-"""encryption_keys, with each kind of store."""
+"""Tests the encryption_keys setting with each kind of store."""
 import pathlib
 
 import pytest
@@ -14,7 +14,7 @@ sets_a_cookie = status(201, b"TOKEN-EXAMPLE", [(b"Set-Cookie", b"session=COOKIE-
 
 
 def secrets_in(store):
-    """Returns the secrets in the store's files, or in PostgreSQL's rows."""
+    """Returns the secrets that appear in plaintext in the store's files or in PostgreSQL's rows."""
     if store.postgres:
         rows = store.postgres.sql("SELECT headers || body FROM outrider.keys WHERE body IS NOT NULL")
         stored = b"".join(response for response, in rows)

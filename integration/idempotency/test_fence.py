@@ -1,5 +1,5 @@
-"""on_unknown = "fence" with a real PostgreSQL, in front of scripts and the examples of
-docs/reference/marks.md."""
+"""Tests exactly-once routes (on_unknown = "fence") with a real PostgreSQL, in front of scripted
+services and the examples in docs/reference/marks.md."""
 import contextlib
 import json
 import pathlib
@@ -41,7 +41,7 @@ def postgres():
 
 @pytest.fixture(scope="module")
 def serve(postgres):
-    """Gives the one sidecar an exactly-once route to a port."""
+    """Provides a function that configures the shared sidecar with an exactly-once route to a port."""
     store = toml_table("[store.db]", {"kind": "postgres", "url": postgres.url(), "operation_timeout": "10s"})
 
     def reload(port, more="", idempotency=FENCE, **keys):
@@ -137,7 +137,7 @@ def test_example_commits_once_when_killed_before_its_mark(postgres, serve, langu
         assert postgres.sql("SELECT id FROM payments") == [(json.loads(first.body)["id"],)]
         assert not postgres.sql("SELECT 1 FROM outrider.keys WHERE early AND client_key = %s", key.encode())
 
-        # No sidecar reports on this claim, so only the mark can have stored a response.
+        # No sidecar records an outcome for this claim, so a stored response can only come from the mark.
         with contextlib.closing(postgres.connect("sidecar")) as connection:
             lost = Key(connection, "fence")
             fields = [("Outrider-Claim", lost.claim(lease=0).fence)]

@@ -1,4 +1,4 @@
-"""The long proofs of on_unknown = "fence": interleavings, a million keys, and two benches."""
+"""Long-running tests of exactly-once routes: all interleavings, a million keys, and two benchmarks."""
 import pathlib
 import subprocess
 import sys

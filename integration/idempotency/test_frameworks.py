@@ -1,4 +1,5 @@
-"""The shops, migrations and commands of docs/recipes/exactly-once.md, in their real frameworks."""
+"""Runs the shops, migrations and commands of docs/recipes/exactly-once.md in their real
+frameworks."""
 import contextlib
 import json
 import os
@@ -49,7 +50,8 @@ def shop(request, postgres):
 
 @pytest.fixture
 def key(postgres):
-    """No sidecar reports on this key, so a second claim shows what the mark has committed."""
+    """Yields a key for which no sidecar records an outcome, so a second claim shows what the mark has
+    committed."""
     with contextlib.closing(postgres.connect("sidecar")) as connection:
         yield Key(connection, "fence")
 
@@ -65,7 +67,7 @@ def payments_and_jobs(postgres):
 
 
 def blocks_of_tab(title):
-    """Returns the migration's step and the handler."""
+    """Returns the code blocks in one tab of the guide: the migration step and the handler."""
     text = Section("exactly-once", "Add the mark to your handler").text
     (tab,) = re.findall(rf'^=== "{title}"\n(.*?)^\S', text, re.M | re.S)
     return re.findall(r"```\w+\n(.*?)\n```", textwrap.dedent(tab), re.S)

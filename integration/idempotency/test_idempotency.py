@@ -1,8 +1,8 @@
-"""The idempotent receiver over real processes: each row of its contract, with each kind of store.
+"""Tests each rule of the idempotency contract with real processes and each kind of store.
 
-What must be in flight is held at the scripted upstream until the test lets it go. What happens to stores
-themselves (kill -9, full disks, a Redis that hangs) is in test_idempotency_stores.py, messages of unusual
-shapes in test_idempotency_wire.py.
+To keep a request in flight, a test holds it at the scripted upstream. test_idempotency_stores.py
+covers store failures (kill -9, full disks, a Redis that hangs), and test_idempotency_wire.py covers
+unusual messages.
 """
 import json
 
@@ -38,7 +38,7 @@ def subject(process):
 
 
 def numbered(**options):
-    """Responses that differ: a second execution is seen in the body."""
+    """Returns a script that numbers its responses, so that the body reveals a second execution."""
     count = iter(range(1, 1 << 30))
 
     def respond(exchange):
@@ -159,7 +159,7 @@ def test_without_a_key_nothing_is_changed(subject):
         sidecar = subject.serve(app.port)
         assert [post(sidecar).body for _ in range(3)] == [b"execution 1", b"execution 2", b"execution 3"]
         key = fresh_key()
-        for number in (4, 5):  # a method that is none of the route's
+        for number in (4, 5):  # the route does not deduplicate this method
             response = sidecar.get("/read", fields=[("Idempotency-Key", key)])
             assert response.body == b"execution %d" % number
             assert not response.all("idempotent-replayed")
@@ -268,7 +268,7 @@ def test_duplicates_wait_for_the_first(subject):
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
-        clients = [RawClient(sidecar.port) for _ in range(9)]  # over both workers
+        clients = [RawClient(sidecar.port) for _ in range(9)]  # spread over both workers
         try:
             clients[0].send(post_bytes(key))
             wait_until(lambda: gate.waiting == 1)
@@ -298,7 +298,7 @@ def test_a_waiting_duplicate_times_out(subject):
             response = post(sidecar, key, target)
             problem_of(response, 409, "in-flight")
             assert int(response.one("retry-after")) >= 1
-            # The first request has no line yet.
+            # The first request has no access log line yet, so this line is the duplicate's.
             (line,) = wait_until(lambda: [one for one in sidecar.access_lines() if one["path"] == target])
             assert (line["idempotency"], line["flags"]) == ("conflict", "IC")
             gate.open()
@@ -324,7 +324,7 @@ def test_a_duplicate_in_flight_gets_a_conflict_if_configured(subject):
 
 
 def test_a_duplicate_whose_client_disconnected_ends_with_the_first_request(subject):
-    """A request with a key continues without its client, so the duplicate goes on waiting."""
+    """A request with a key continues without its client, so the duplicate keeps waiting."""
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -342,7 +342,7 @@ def test_a_duplicate_whose_client_disconnected_ends_with_the_first_request(subje
         assert len(app.heads) == 1
 
 
-# ---- it never left -----------------------------------------------------------------------------------------
+# ---- requests that were never sent -------------------------------------------------------------------------
 
 
 @pytest.mark.slow
@@ -360,8 +360,8 @@ def test_a_refused_connection_releases_the_key(subject):
 
 
 def test_the_duplicate_of_an_unsent_request_is_executed(subject):
-    """The first one waits for an endpoint until its caller's deadline, the duplicate for the first one, then
-    for the endpoint. With "forward", requests keep their claims meanwhile."""
+    """The first request waits for an endpoint until its deadline. The duplicate waits for the first request,
+    and then for the endpoint. With "forward", requests keep their claims while they wait."""
     port = free_port()
     health = {"path": "/healthz", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 1,
               "healthy_after": 1}
@@ -503,7 +503,7 @@ def test_responses_above_499_need_not_be_recorded(subject):
 
 
 def test_a_service_cannot_forge_the_replay_header(subject):
-    """Or a client could not tell."""
+    """Otherwise, a client could not tell a replay from an original response."""
     with endpoints(numbered(fields=[(b"Idempotent-Replayed", b"maybe")])) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -546,12 +546,12 @@ def test_a_reset_is_retried_only_with_a_key(subject, keyed):
 
 @pytest.mark.parametrize("fields", [[], [("Content-Length", "0")]], ids=["no length", "length 0"])
 def test_reset_of_a_reused_connection_causes_no_implicit_retry(subject, fields):
-    """Without a body a GET is sent once more (RFC 9112 section 9.3.1). What a key is for is not: it may have
-    taken effect."""
+    """A GET without a body would be sent again (RFC 9112 section 9.3.1). A request with an idempotency key is
+    not, because it may have taken effect."""
     with endpoints(Turns(echo, resets, numbered())) as (app,):
         sidecar = subject.serve(app.port)
         with RawClient(sidecar.port) as client:
-            # The upstream's connection is kept, by this worker.
+            # This leaves an idle upstream connection in this worker's pool.
             assert client.request(post_bytes(body=b"x")).status == 200
             key = fresh_key()
             response = client.request(post_bytes(key, body=None, fields=fields, last=True))

@@ -41,7 +41,7 @@ def store(request):
 
 
 def restart(sidecar):
-    """kill -9 and a new process with the same file."""
+    """Kills the sidecar with SIGKILL, and starts it again with the same config file."""
     sidecar.kill()
     return start_again(sidecar)
 
@@ -55,7 +55,7 @@ def start_again(sidecar):
 
 
 def test_keys_of_a_store_in_memory_do_not_survive_kill_9():
-    """The test documents this limitation."""
+    """This test documents a known limitation."""
     with StoreKind("memory") as store, endpoints(numbered()) as (app,), \
          sidecar_with(store, keyed_body(app.port)) as sidecar:
         key = fresh_key()
@@ -139,8 +139,7 @@ def test_fail_open_forwards_requests_while_redis_is_down():
 
 
 def post_until_store_fails(sidecar, most=20_000):
-    """Small requests with keys of their own on one connection, until one of them finds the store full; their
-    keys."""
+    """Sends small requests with new keys on one connection until the store is full. Returns the keys."""
     keys = []
     with RawClient(sidecar.port) as client:
         for _ in range(most):
@@ -174,7 +173,8 @@ def test_a_store_in_memory_that_is_full(policy):
 
 
 def test_responses_beyond_the_memory_are_not_kept_but_their_keys_are():
-    """Claims are small, so they still fit long after responses no longer do. A duplicate never runs."""
+    """Claims are small, so they still fit long after responses no longer do. Duplicates are still never
+    executed."""
     # Nine of these responses fit, and leave about 50 kB for the other keys.
     with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered(110_000)) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"max_response": "128KiB"})) as sidecar:
@@ -294,8 +294,8 @@ def test_no_request_waits_beyond_max_waiting():
 
 
 class SmallDisk:
-    """A sidecar whose store lies on a file system of 4 MiB in a private mount; `fill` and `empty` change what
-    is left of it."""
+    """A sidecar whose store is on a 4 MiB file system in a private mount. `fill` and `empty` change its free
+    space."""
 
     def __init__(self, store, body):
         for tool in ("unshare", "mount"):
@@ -359,7 +359,7 @@ def test_a_full_disk(policy):
         key = fresh_key()
         first = post(sidecar, key)
         disk.fill()
-        post_until_store_fails(sidecar)  # some room was written ahead
+        post_until_store_fails(sidecar)  # the store has preallocated some space
         assert_replay(post(sidecar, key), first)
         page = store_page(sidecar)
         assert not page["ok"] and "space" in page["problem"].lower(), page
@@ -414,11 +414,11 @@ def test_a_response_that_cannot_be_recorded_is_still_delivered():
         assert heads(app) == len(keys)
 
 
-# ---- how a start fails -------------------------------------------------------------------------------------
+# ---- startup failures --------------------------------------------------------------------------------------
 
 
 def refused_start(store, body=None):
-    """What a start that must fail says."""
+    """Starts a sidecar that must fail to start, and returns its error message."""
     sidecar = Sidecar((body or keyed_body(1)) + store.table())
     with pytest.raises(RuntimeError) as refused:
         sidecar.start()
@@ -460,7 +460,8 @@ def test_missing_store_directory_is_created():
 
 @contextlib.contextmanager
 def filled_log(count=200):
-    """A store with records, and the process that wrote them killed: its segment."""
+    """Yields a store whose sidecar wrote `count` keys and was then killed, along with the log segment, the
+    service and the keys."""
     with StoreKind("log") as store, endpoints(numbered(1000)) as (app,):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             keys = [fresh_key() for _ in range(count)]
@@ -504,7 +505,8 @@ def test_a_damaged_log_is_served_and_kept_with_an_alert():
 
 
 def test_a_torn_tail_is_truncated():
-    """The last record was not written completely: nothing depended on it, and all before it is there."""
+    """The last record is incomplete. It is dropped, because nothing depended on it, and all earlier records
+    survive."""
     with filled_log(20) as (store, segment, app, keys):
         data = segment.read_bytes().rstrip(b"\0")
         segment.write_bytes(data[:-500])
@@ -564,7 +566,7 @@ def test_a_removed_store_closes_after_its_last_request_and_reopens_with_its_keys
         if store.redis:
             clients = "return tonumber(string.match(redis.call('INFO'), 'connected_clients:(%d+)'))"
             wait_until(lambda: store.redis.ask("EVAL", clients, "0") == b":1")
-        # A log opens only if its former store has released the lock.
+        # The log can be opened again only if the previous store has released its lock.
         assert sidecar.reload(with_store)[0] == 200
         if store.shared:
             wait_for_store(sidecar)
@@ -602,7 +604,7 @@ def test_a_removed_redis_raises_no_alert():
         assert not alerts()
 
 
-# ---- the end -----------------------------------------------------------------------------------------------
+# ---- shutdown ----------------------------------------------------------------------------------------------
 
 
 def test_a_drain_waits_for_an_exchange_whose_client_has_left(store):

@@ -1,5 +1,5 @@
-"""Requests and responses under an idempotency key in every shape that HTTP/1.1 gives them, and clients that
-leave."""
+"""Tests idempotency keys with every form of HTTP/1.1 request and response, and with clients that
+disconnect."""
 import pytest
 
 from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, look, post,
@@ -83,8 +83,8 @@ def test_a_body_at_and_above_max_request(subject, framing):
 
 
 def test_expect_100_continue(subject):
-    """The body is needed before the store can be asked: outrider asks for it, whatever the service would have
-    said."""
+    """Outrider needs the body before it can query the store, so it sends 100 Continue itself, regardless of
+    what the service would do."""
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -124,7 +124,7 @@ def test_http_10(subject):
 
 
 def test_requests_that_are_pipelined(subject):
-    """Duplicates on the connection of the first one: they wait for it, and nothing waits for ever."""
+    """Duplicates that are pipelined behind the original request wait for it, without a deadlock."""
     gate = Gate(echo)
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -159,7 +159,8 @@ def test_a_connection_goes_on_after_refusals(subject):
         assert heads(app) == 1
         if OVER_HTTP2:
             return
-        # What is refused before its body has been read ends its connection, and says so.
+        # If a request is rejected before its body has been read, the response announces that the connection
+        # will close.
         with sidecar_client(sidecar) as client:
             assert client.request(post_bytes(None)).closes
             client.assert_closed()
@@ -267,7 +268,7 @@ def test_interim_responses_are_passed_on_and_not_recorded(subject):
 
 
 def sized(exchange):
-    """As many bytes as the target says; in chunks when it ends so."""
+    """Responds to /SIZE/FRAMING with a body of that size and framing."""
     exchange.read_body()
     _, size, framing = exchange.request.target.split(b"/")
     exchange.reply(status=201, body=b"0123456789abcdef" * (int(size) // 16) + b"x" * (int(size) % 16),
@@ -281,8 +282,8 @@ def test_responses_at_and_above_max_response(subject, framing):
         sidecar = subject.serve(app.port, idempotency={"max_response": f"{limit}B"})
         key = fresh_key()
         post(sidecar, key, f"/1/{framing}")
-        head = look(sidecar, key)["answer_bytes"] - 1  # what is recorded beside the body
-        # A length has more digits.
+        head = look(sidecar, key)["answer_bytes"] - 1  # bytes stored in addition to the body
+        # Try a range of sizes, because a longer body's Content-Length has more digits.
         sizes = {size: look_of(sidecar, size, framing) for size in range(limit - head - 6, limit - head + 4)}
         at = max(size for size, seen in sizes.items() if seen["replayable"])
         assert head + at == limit
@@ -373,7 +374,7 @@ def test_a_client_disconnect_changes_nothing(subject, leaves):
         client.send(post_bytes(key, target))
         wait_until(lambda: gate.waiting == 1)
         getattr(client, leaves)()
-        if leaves == "reset":  # a FIN alone may be a client that only has no more to send
+        if leaves == "reset":  # a FIN alone could just mean that the client has finished sending
             wait_until(lambda: downstream(subject) == 0, 10, "the notice of the client's end")
         assert state_of(sidecar, key) == "in_flight"
         with posted(sidecar, key, target) as second:

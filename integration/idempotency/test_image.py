@@ -1,4 +1,4 @@
-"""The container image, which `.ci/release image` builds. podman needs root here."""
+"""Tests the container image that `.ci/release image` builds. podman needs root here."""
 import os
 import pathlib
 import shutil
@@ -18,7 +18,7 @@ from harness.traffic.resilience import echo, endpoints
 pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 
 os.environ.setdefault("CONTAINERS_CONF", str(pathlib.Path(__file__).with_name("containers.conf")))
-# As in the manifests: no capabilities, and nothing to write to.
+# As in the manifests, the container has no capabilities and no writable file system.
 RUN = ["podman", "run", "--rm", "--network", "host", "--read-only", "--read-only-tmpfs=false",
        "--cap-drop", "all", "--security-opt", "no-new-privileges"]
 
@@ -63,7 +63,7 @@ def test_the_entry_point_keeps_keys_in_postgres_by_name_and_over_tls(image):
         os.chmod(copy, 0o600)
         os.chown(copy, server.directory.stat().st_uid, -1)
     url = server.url().replace("127.0.0.1", "ledger.internal") + "?sslmode=verify-full&sslrootcert=system"
-    # A user id without an account is what a pod's runAsUser gives.
+    # Use a user ID that has no account, as a pod's runAsUser does.
     options = ["--user", "12345", "--passwd=false", "--add-host", "ledger.internal:127.0.0.1",
                "--volume", f"{pki.ROOT.ca}:/etc/ssl/certs/ca-certificates.crt:ro"]
     with server, endpoints(echo) as (app,), \

@@ -1,5 +1,4 @@
-"""Edges of the idempotent receiver: clients that go away while they are slow, connections that break,
-unrequested retries.
+"""Tests edge cases of idempotency: slow clients that disconnect, broken connections, and implicit retries.
 
 The store is kept in memory, except where a response must wait for its record.
 """
@@ -51,15 +50,15 @@ def in_flight(sidecar):
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
 def test_a_slow_reader_that_goes_away_does_not_stop_the_response(framing):
-    """The upstream was paused for its sake; nothing else would resume it."""
+    """The sidecar paused the upstream for this client, and must resume it when the client disconnects."""
     with app(script=lambda exchange: (exchange.read_body(),
                                       exchange.reply(body=b"x" * (64 * MIB), framing=framing))) as upstream:
         with Sidecar(keyed(upstream.port, {"max_response": "1KiB"}, timeout="20s")) as sidecar:
             with RawClient(sidecar.port, receive_buffer=4096) as client:
                 client.send(post_bytes("slow"))
                 client.wire.response_head()
-                # Far from all of it fits into the buffers on the way: by now the upstream waits for the
-                # client.
+                # The response is much larger than all buffers on its path, so the upstream ends up blocked by
+                # the client.
                 stuck = wait_until(lambda: len(upstream.connections) == 1 and blocked(upstream), 10,
                                    "the upstream's waiting")
                 assert stuck
@@ -71,10 +70,10 @@ def test_a_slow_reader_that_goes_away_does_not_stop_the_response(framing):
 
 
 def blocked(upstream):
-    """Its send queue is full and does not move."""
+    """Returns whether the upstream's send queue has data and is not draining."""
     (connection,) = upstream.connections
     before = unsent_bytes(connection.sock)
-    clock.sleep(0.2)  # of a look, not of a wait: a queue that moves is looked at again
+    clock.sleep(0.2)  # sampling interval; the caller retries if the queue is still moving
     return before > 0 and unsent_bytes(connection.sock) == before
 
 
@@ -83,8 +82,8 @@ def blocked(upstream):
 
 @pytest.mark.parametrize("method", ["POST", "PUT"])
 def test_a_request_with_a_key_is_not_sent_again_on_a_fresh_connection(method):
-    """Without a body it could be: a kept connection that closes before the response may have executed it all
-    the same."""
+    """A request without a body could be resent. But if a reused connection closes before the response, the
+    service may still have executed the request."""
     first = threading.Event()
 
     def script(exchange):
@@ -121,11 +120,11 @@ def test_request_trailers_do_not_leak_into_the_response():
             assert response.trailers == [(wire_name(b"X-Answer-Trailer"), b"2")]
 
 
-# ---- responses that a filter gives to the owner ------------------------------------------------------------
+# ---- local responses to the request that holds the claim ---------------------------------------------------
 
 
 def test_a_local_response_releases_the_key():
-    """OPTIONS that may not be forwarded any more gets a local response, after the claim."""
+    """An OPTIONS request with Max-Forwards: 0 gets a local response after its key has been claimed."""
     with app() as upstream:
         with Sidecar(keyed(upstream.port, {"methods": ["OPTIONS"]})) as sidecar:
             response = post_keep_alive(sidecar, "hops", method="OPTIONS", body=None,
@@ -227,7 +226,7 @@ def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded():
         assert client.sock.recv(1) == b"x" and state_of(sidecar, "large")["state"] == "done"
 
 
-# ---- a client that is gone before its request leaves -------------------------------------------------------
+# ---- a client that disconnects before its request is forwarded ---------------------------------------------
 
 
 def test_request_of_a_disconnected_client_still_identifies_that_client():
@@ -248,14 +247,15 @@ def test_request_of_a_disconnected_client_still_identifies_that_client():
             with socket.create_connection(("127.0.0.1", sidecar.port),
                                           source_address=("127.0.0.9", 0)) as client:
                 client.sendall(post_bytes("gone"))
-                # Before its worker has heard of the claim, a client that leaves leaves nothing to be sent.
+                # Wait until the request is queued. If the client disconnected before its worker received the
+                # claim, the request would never be sent.
                 wait_until(lambda: scrape(sidecar).value("outrider_upstream_pending", cluster="app") == 1, 20,
                            "its place in the line")
                 before = connections(sidecar)
-                # A reset, no half-close.
+                # Close with a reset instead of a FIN.
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             wait_until(lambda: connections(sidecar) < before, 20, "the client's going")
-            with contextlib.ExitStack() as others:  # that take what memory it had
+            with contextlib.ExitStack() as others:  # these clients reuse the memory that the first one freed
                 for _ in range(20):
                     others.enter_context(RawClient(sidecar.port)).send(b"GET /")
                 wait_until(lambda: connections(sidecar) >= before + 19, 20, "the others")

@@ -28,7 +28,7 @@ def subject(running):
 
 
 class Listener:
-    """Accepts only when the test says so."""
+    """A listening socket that accepts connections only when the test asks it to."""
 
     def __init__(self, kind="ipv4", folder=None):
         port = free_port()

@@ -1,4 +1,5 @@
-"""The same key and request are never executed twice on a route, regardless of the sender."""
+"""A request with the same idempotency key and content is never executed twice on a route, regardless of who
+sends it."""
 import contextlib
 
 import pytest

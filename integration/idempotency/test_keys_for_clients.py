@@ -1,4 +1,5 @@
-"""What browsers and SDKs need from a refusal or a replay: CORS headers, `cookies`, and X-Should-Retry."""
+"""Tests what browsers and SDKs need from a rejection or a replay: CORS headers, `cookies`, and
+X-Should-Retry."""
 import pytest
 
 from harness.idempotency.keyed import (KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted,

@@ -1,4 +1,4 @@
-"""Keys in a format that this version does not read are refused, and left untouched.
+"""A store in a format that this version cannot read is rejected, and left untouched.
 
 Version 0.1 wrote SEGMENT, for requests like post_as() with the user "a". Never regenerate these bytes.
 """
@@ -10,7 +10,8 @@ from harness.idempotency.keyed import StoreKind, keyed_body, post_as, problem_of
 from harness.sidecar import Sidecar, listener, run, wait_until
 from harness.traffic.resilience import endpoints, heads, status
 
-# The segment has two records and a torn third one, which a log of this format would lose.
+# The segment has two records and an incomplete third one. If it were opened as the current format, that
+# record would be truncated.
 SEGMENT = base64.b64decode(
     "T1VUUldBTAoBAAAAAAAAAN9R3QxXF3Bem+2HEtShaUMBAAAAAAAAAEUGtSrU7/awEtG0XWEAAAEAAAAAMAAAAPkdR8W9YV7pAaZA"
     "zlZ99f/7BofnlHozrko7F6nbnkvjLulCgwLGlI/hSAP/ZqH22ISW9Rn3r1FaZeZ2yd5zmmeLaGsbvK+KeCUBAAAAAAAAAE3RMwtk"

@@ -1,6 +1,7 @@
-"""A request with a key times out at the service: its attempt goes on, and its late response is stored.
+"""When a request with a key times out, its attempt continues, and its late response is stored.
 
-The end of such an attempt, a minute later, is in test_keys_late_slow.py and in the request path's simulation.
+The end of such an attempt, a minute later, is tested in test_keys_late_slow.py and in the request
+path's simulation.
 """
 import json
 import signal
@@ -144,7 +145,7 @@ def test_a_keyed_read_is_not_pipelined(serve):
         wait_until(lambda: state_of(sidecar, key) == "done")
 
 
-# ---- what the request had reached --------------------------------------------------------------------------
+# ---- how far the request had come --------------------------------------------------------------------------
 
 
 def test_a_request_that_was_not_sent_is_released_and_never_sent(serve):
@@ -214,7 +215,7 @@ def test_the_attempt_of_a_client_that_left_outlasts_the_timeout(serve):
         with posted(sidecar, key, "/left") as client:
             wait_until(lambda: gate.waiting == 1)
             client.reset()
-        # The line is written at the timeout.
+        # The access log line is written at the timeout.
         wait_until(lambda: any(line["path"] == "/left" for line in sidecar.access_lines()), 20)
         gate.open()
         assert_stored(sidecar, key, target="/left")
@@ -295,7 +296,8 @@ def test_a_late_batch_is_stored_and_does_not_hold_up_its_queue(serve):
 @pytest.mark.parametrize("script, state", [(doubles, "done"), (status(422), "absent"),
                                            (status(500), "unknown")])
 def test_a_silent_batch_goes_on_for_its_parts_with_keys(serve, script, state):
-    """A rejection may be another part's fault, so no key stores it."""
+    """If the batched call is rejected, another request in it may be to blame, so the rejection is not stored
+    for any key."""
     with endpoints(gate := Gate(script)) as (app,):
         sidecar = serve(app.port, batch={**BATCH, "linger": "1s", "max_items": 2},
                         cluster_keys={"read_timeout": "100ms"})
@@ -334,7 +336,8 @@ def test_a_late_attempt_is_preempted_at_max_requests(serve):
 def test_late_attempts_take_at_most_three_quarters_of_the_budget():
     few_files = ["sh", "-c", 'ulimit -n 80 && exec "$@"', "sh"]
     with socket.create_server(("127.0.0.1", 0), backlog=256) as hung, endpoints(echo) as (app,):
-        # The requests must be sent, although nobody accepts them.
+        # With TCP_DEFER_ACCEPT, the sidecar sends the requests even though the service never accepts their
+        # connections.
         hung.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 60)
         body = (route("pay", match={"path": "/pay"}, cluster="hung", idempotency={"store": "keys"}) + STORE
                 + cluster("hung", hung.getsockname()[1], read_timeout="1ms")

@@ -1,4 +1,4 @@
-"""A key belongs to a service, and not to a route or a replica. A reload loses no live key."""
+"""An idempotency key belongs to a service, not to a route or a replica. A reload keeps all unexpired keys."""
 import contextlib
 import signal
 
@@ -35,7 +35,7 @@ def test_services_with_one_store_each_execute_a_key_once(kind):
         key = fresh_key()
 
         def publish(sidecar):
-            """Sends what a balancer sends: the sidecar's address is in Host."""
+            """Sends a request as a load balancer would, with the sidecar's address in Host."""
             return sidecar.get("/events", f"127.0.0.1:{sidecar.port}", key_fields(key), "POST", b"event")
 
         first = publish(one)

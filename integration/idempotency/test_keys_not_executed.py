@@ -1,4 +1,4 @@
-"""not_executed: a response that says that nothing was done releases its key. With each kind of store."""
+"""Tests not_executed with each kind of store. A response with one of these statuses releases its key."""
 import base64
 import contextlib
 

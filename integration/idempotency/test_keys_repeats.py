@@ -1,4 +1,5 @@
-"""When a sidecar resends a request with a key, and what it reports if an attempt may have been executed."""
+"""Tests when a sidecar resends a request with a key, and what it reports if an attempt may have been
+executed."""
 import json
 import random
 import socket
@@ -39,7 +40,8 @@ def test_a_slow_payment_is_not_cut_by_per_try_timeout(subject):
                                 retry={**GENEROUS_RETRY, "per_try_timeout": "50ms"})
         with posted(sidecar, fresh_key()) as client:
             wait_until(lambda: gate.waiting == 1)
-            # This GET began later, so the payment's timers would have fired before its own.
+            # This GET began after the payment, so once it has timed out, any timer of the payment would have
+            # fired too.
             assert sidecar.get().status == 504
             gate.open()
             assert client.response().status == 201
@@ -97,7 +99,7 @@ def test_a_body_that_is_cut_on_its_way_is_resent_whole(subject, method):
 
 
 def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject):
-    """The service's sidecar trusts the caller's deadline, so it must not end with the first attempt."""
+    """The service's sidecar trusts the caller's deadline, so that deadline must outlast the first attempt."""
     gate = Gate(BOOKS)
     keyed = route(cluster="app", idempotency=KEYS) + STORE
     with (endpoints(gate) as (app,),
@@ -169,5 +171,6 @@ def test_a_restarted_leader_does_not_make_a_follower_say_that_nothing_was_done()
             leader.kill()
             gate.open()
             group.start(leader)
-            # On a slow machine the next leader is elected in time, and gets the DELETE.
+            # On a slow machine, the next leader may be elected in time to get the DELETE, which then
+            # succeeds.
             assert client.response().status in (200, 502)

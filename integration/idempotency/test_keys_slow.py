@@ -1,4 +1,5 @@
-"""`outrider keys` on the real clock, with more keys than one page holds. All kinds of store wait together."""
+"""Tests `outrider keys` on the real clock, with more than one page of keys. All kinds of store share one
+wait."""
 import concurrent.futures
 import contextlib
 import json

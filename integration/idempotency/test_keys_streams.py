@@ -1,4 +1,4 @@
-"""A key makes no stream and no upload fail that works without a key."""
+"""Streams and uploads that work without an idempotency key also work with one."""
 import hashlib
 import queue
 import random
@@ -51,7 +51,7 @@ def replayed(response):
 
 
 class Events:
-    """Sends one event, and the rest of the response after open()."""
+    """A script that sends one event immediately, and the rest of the response after open()."""
 
     def __init__(self, rest=EVENT_CHUNK + b"0\r\n\r\n", kind=b"text/event-stream"):
         self.head = STREAM_HEAD.replace(b"text/event-stream", kind)
@@ -398,7 +398,7 @@ def test_an_early_success_is_stored_only_if_its_upload_ends(subject, ends, http2
         with RawClient(sidecar.port, http2=http2) as client:
             client.send(upload_head(key, len(body)) + body[:2 * LIMIT])
             head = client.wire.response_head()
-            # The HTTP/2 client stops sending at the response's end.
+            # The test's HTTP/2 client stops sending once the response has ended.
             assert http2 or whole_body(client, head) == b"later"
             assert state_of(sidecar, key) == "in_flight"
             if ends:

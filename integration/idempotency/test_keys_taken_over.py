@@ -1,4 +1,4 @@
-"""A duplicate waits at one replica, while another request takes its freed key at the other replica."""
+"""A duplicate waits at one replica, while another request claims the released key at the other replica."""
 import signal
 
 import pytest

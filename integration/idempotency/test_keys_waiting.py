@@ -1,4 +1,5 @@
-"""A request that waits unsent holds no claim, so neither a crash nor a drain strands its key."""
+"""A request that is waiting to be sent holds no claim, so a crash or a drain cannot leave its key with an
+unknown outcome."""
 import contextlib
 import signal
 import socket
@@ -32,7 +33,7 @@ def stack():
 
 
 class Queue:
-    """A sidecar in which the payments of `send` wait."""
+    """A sidecar in which the payments from send() have to wait."""
 
     def __init__(self, stack, store, port, limits=ONE_CONNECTION, **route):
         self.stack, self.clients = stack, []
@@ -122,7 +123,7 @@ def test_a_payment_that_was_sent_keeps_its_claim_during_a_backoff(stack, store):
     queue = Queue(stack, store, app.port, limits={}, safe=True, retry=retry)
     stack.enter_context(posted(queue.sidecar, key := fresh_key()))
     wait_until(lambda: app.requests)
-    # An unsent request would release its claim within this time.
+    # Within this time, a request that counted as unsent would release its claim.
     clock.sleep(1.5)
     stack.enter_context(posted(queue.sidecar, key))
     wait_until(lambda: waiting(queue.sidecar) or len(app.requests) > 1)
@@ -197,7 +198,8 @@ def test_a_request_that_does_not_wait_costs_no_further_write_and_a_replay_needs_
         queue, key = Queue(stack, store, app.port), fresh_key()
         before = queue.store_operations()
         with clock.stopped(settled=False), queue.sidecar.client() as client:
-            # A request without a key opens the connection, so the payment waits for no accept.
+            # A request without a key opens the upstream connection first, so the payment does not have to
+            # wait for the service to accept one.
             client.request(post_bytes(), b"POST")
             first = client.request(post_bytes(key), b"POST")
         assert queue.store_operations() == before + 2

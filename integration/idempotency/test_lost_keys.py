@@ -1,4 +1,4 @@
-"""A store says when it has lost keys, and a disk that stalls or vanishes hangs no payment."""
+"""A store reports when it has lost keys, and payments do not hang when a disk stalls or disappears."""
 import pathlib
 import re
 import shutil

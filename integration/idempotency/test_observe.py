@@ -32,7 +32,7 @@ def observing(more="", workers=1, **keys):
 
 
 def duplicates(sidecar, requests):
-    """Returns the overview's part, once it has counted so many requests."""
+    """Waits until the overview has counted this many requests, and returns its "duplicates" section."""
     wait_until(lambda: sidecar.json("/overview")["duplicates"]["requests"] == requests, what="the count")
     return sidecar.json("/overview")["duplicates"]
 
@@ -42,7 +42,7 @@ def twice(sidecar, *arguments, **options):
 
 
 def with_lines(sidecar, lines):
-    """Returns the sidecar's routes as a user edits them."""
+    """Returns the sidecar's config with the suggested lines inserted, as a user would edit it."""
     return sidecar.body.replace("[[route]]", lines.replace("SESSION_COOKIE", "session") + "\n[[route]]", 1)
 
 
@@ -162,7 +162,7 @@ def test_the_list_is_bounded_and_sorted_and_survives_a_reload():
     ("/v10/7/pay", None, {"match": {"path_prefix": "/v10/{shop}"}})])
 def test_suggested_snippet_blocks_the_duplicates(target, key, keys):
     with observing(STORE if "idempotency" in keys else "", **keys) as sidecar:
-        # A live key must neither be lost nor make the reload fail.
+        # An unexpired key must survive the reload, and must not make it fail.
         post(sidecar, "earlier", target=target)
         twice(sidecar, key, target=target, fields=ADA)
         (path,) = duplicates(sidecar, 3)["paths"]

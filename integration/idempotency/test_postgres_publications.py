@@ -1,4 +1,4 @@
-"""The schema in a database with a publication, beside a dump, and after a restore."""
+"""Tests the schema in a database with a publication, during a dump, and after a restore."""
 import contextlib
 import subprocess
 

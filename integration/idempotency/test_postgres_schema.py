@@ -1,4 +1,4 @@
-"""The SQL of the PostgreSQL store on a real server, without a sidecar: its rules, locks and grants."""
+"""Tests the SQL of the PostgreSQL store on a real server, without a sidecar: its rules, locks and grants."""
 import concurrent.futures
 import contextlib
 import pathlib
@@ -21,7 +21,7 @@ with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.4.tar.gz") as a
 
 @pytest.fixture(scope="module")
 def server():
-    # A statement that waited for a lock would fail, instead of hanging its test.
+    # With lock_timeout, a statement that waits for a lock fails instead of hanging its test.
     with Postgres(lock_timeout="10s") as postgres:
         postgres.sql("CREATE TABLE payments (); GRANT SELECT, INSERT ON payments TO app")
         yield postgres
@@ -54,7 +54,7 @@ def app(connections):
 
 @pytest.fixture
 def later(owner):
-    """Lets time pass for all keys."""
+    """Returns a function that makes all keys older by a number of seconds."""
     def shift(seconds):
         for table, columns in (("keys", ("claimed", "lease_end", "attempt_end", "expires")),
                                ("renewals", ("lease_end",))):
@@ -476,7 +476,7 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
     mark(app, claim)
 
 
-# ---- grants and upkeep -------------------------------------------------------------------------------------
+# ---- grants and maintenance --------------------------------------------------------------------------------
 
 
 def test_service_role_can_only_call_mark(owner, sidecar, app):
@@ -593,7 +593,8 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
 
     server.sql("CREATE DATABASE growing")
     with contextlib.closing(server.connect(database="growing")) as session:
-        # An analysis would discard the plans that the session makes for the small table.
+        # Turn off autovacuum, because its ANALYZE would discard the plans that the session makes while the
+        # table is small.
         query(session, SCHEMA.read_text() + "ALTER TABLE outrider.keys SET (autovacuum_enabled = off)")
         Key(session).claim()
         query(session, "VACUUM ANALYZE outrider.keys, outrider.renewals")
@@ -604,7 +605,7 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
                           FROM generate_series(1, 1000) n;
                           INSERT INTO outrider.renewals SELECT generation, 'infinity' FROM outrider.keys;
                           UPDATE outrider.keys SET state = 'done'""")
-        rows_read()  # flags dead index entries
+        rows_read()  # this first scan marks dead index entries
         assert rows_read() < 100
 
 

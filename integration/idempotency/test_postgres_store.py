@@ -1,4 +1,5 @@
-"""The client of the PostgreSQL store against a real server: batches, transactions, and unusable databases.
+"""Tests the client of the PostgreSQL store against a real server: batches, transactions, and
+unusable databases.
 
 test_postgres_store_slow.py has the faults that take seconds.
 """
@@ -27,7 +28,7 @@ ONE_BATCH_AT_A_TIME = {"max_connections": 2}
 
 @pytest.fixture(scope="module")
 def shared_server():
-    """The store must not depend on these defaults."""
+    """Yields a server with unusual defaults, on which the store must not depend."""
     with Postgres(default_transaction_isolation="serializable", synchronous_commit="off") as one:
         yield one
 
@@ -59,7 +60,8 @@ def in_one_batch(server, sidecar, keys):
             waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'claim'"
             wait_until(lambda: server.sql(waiting), DEADLINE, "the first batch")
             clients = [stack.enter_context(posted(sidecar, key, body=key.encode())) for key in keys]
-            # The only worker has passed all those claims on before it responds to this request.
+            # The sidecar has one worker, so it has queued all those claims by the time it responds to this
+            # request.
             assert sidecar.get("/plain").status == 200
         yield clients
 
@@ -74,7 +76,7 @@ def test_each_of_many_requests_gets_its_own_response(server, pooled):
         responses = post_all(sidecar, keys * 2)
         assert [(one.status, one.body) for one in responses] == [(200, key.encode()) for key in keys * 2]
         assert len(sidecar.app.heads) == len(keys)
-        # The pool's next client inherits nothing.
+        # The sidecar's session settings must not leak to the pool's next client.
         for name, default in (("transaction_isolation", "serializable"), ("statement_timeout", "0"),
                               ("synchronous_commit", "off")):
             assert way.sql(f"SHOW {name}", user="sidecar") == [(default,)]
@@ -120,7 +122,7 @@ def test_a_slow_batch_delays_only_the_statements_of_its_own_keys(server):
 def test_a_batch_is_one_transaction_of_bounded_size(server):
     on_each_write(server, "INSERT INTO outrider.seen VALUES (NEW.state, pg_current_xact_id())")
     keys = [fresh_key() for _ in range(70)]
-    # With "forward", a request that waits for its accept does not claim a second time.
+    # With "forward", a request keeps its claim while it waits for the service to accept its connection.
     with sidecar_on(server.url(), echo, {"on_store_error": "forward"},
                     store=ONE_BATCH_AT_A_TIME) as sidecar, \
             in_one_batch(server, sidecar, keys) as clients:
@@ -141,7 +143,8 @@ def test_only_an_exactly_once_claim_is_not_flushed(server, default, on_unknown, 
 
 
 def marks(server, then=echo):
-    """Returns a handler that commits as its key says: LEVEL.response.NAME, or LEVEL.bare.NAME."""
+    """Returns a handler that commits a mark. The idempotency key selects how: LEVEL.response.NAME or
+    LEVEL.bare.NAME, where LEVEL is the value of synchronous_commit."""
     def script(exchange):
         level, form, _ = exchange.request.one("idempotency-key").decode().split(".")
         claim = exchange.request.one("outrider-claim").decode()
@@ -188,7 +191,7 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
         wait_until(lambda: all(gate.waiting for gate in gates.values()), DEADLINE, "the marks")
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
-            # This claim holds up the only connection, and has no report.
+            # This claim blocks the only database connection. It will have no outcome of its own to record.
             stack.enter_context(posted(sidecar, "on.response.a", body=b"another"))
             wait_until(lambda: server.sql(f"SELECT 1 {SESSIONS} AND wait_event = 'relation' "
                                           "AND query ~ 'claim|renew'"), DEADLINE, "the blocked batch")
@@ -210,7 +213,7 @@ def test_a_direct_connection_prepares_a_statement_once_and_again_after_its_sessi
 
 
 def statuses_around(change, sidecar):
-    """Four clients pay without a pause, before, during and after `change`."""
+    """Four clients send payments continuously before, during and after `change`."""
     statuses, enough = [], threading.Event()
 
     def pay():
@@ -324,7 +327,7 @@ def test_a_closed_idle_connection_fails_no_request(server):
     with sidecar_on(server.url()) as sidecar:
         assert_works(sidecar)
         assert server.sql(f"SELECT pg_terminate_backend(pid, 20000) {SESSIONS}")
-        assert sidecar.get("/plain").status == 200  # the worker has seen the close
+        assert sidecar.get("/plain").status == 200  # by now, the worker has noticed the closed connection
         assert post(sidecar, fresh_key()).status == 200
 
 

@@ -1,4 +1,5 @@
-"""The client of the PostgreSQL store while its server freezes, crashes, fails over or runs out of disk."""
+"""Tests the client of the PostgreSQL store while its server freezes, crashes, fails over or runs out of
+disk."""
 import concurrent.futures
 import contextlib
 import os
@@ -45,14 +46,15 @@ def test_a_frozen_server_refuses_requests_and_keeps_no_claim_of_theirs(server, p
 
 
 def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
-    """The worker has one connection, so its next payment shows that it has reset the frozen one."""
+    """The worker has only one connection, so a later successful payment shows that it has reset the frozen
+    connection."""
     with sidecar_on(server.url(), operation_timeout="1s", store={"max_connections": 2}) as sidecar:
         assert_works(sidecar)
         (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
         os.kill(pid, signal.SIGSTOP)
         key = fresh_key()
         problem_of(post(sidecar, key), 503, "store")
-        # The release goes out on the next connection, before this key's claim.
+        # The release is sent on the new connection, before the claim of this payment's key.
         assert_works(sidecar)
         os.kill(pid, signal.SIGCONT)
         wait_until(lambda: not server.sql(f"SELECT 1 {SESSIONS} AND pid = {pid}"), DEADLINE, "its exit")
@@ -102,7 +104,7 @@ def test_an_absent_synchronous_standby_is_named_and_piles_up_no_processes(pooled
 
 
 def test_a_full_queue_is_named_and_loses_no_outcome(server):
-    """One response is in the batch, eight fill the queue, and the last does not fit."""
+    """One response is in the blocked batch, eight fill the queue, and the last one does not fit."""
     gate = Gate(lambda exchange: exchange.reply(body=os.urandom(8 << 20)))
     keys = [fresh_key() for _ in range(10)]
     with sidecar_on(server.url(), gate, {"max_response": "9MiB"}, store={"max_connections": 2}) as sidecar, \

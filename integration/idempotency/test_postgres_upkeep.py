@@ -1,4 +1,5 @@
-"""Counting, listing and deleting in PostgreSQL miss no key, and stay cheap behind an old snapshot."""
+"""Counting, listing and deleting keys in PostgreSQL cover every key, and stay cheap while an old snapshot is
+open."""
 import contextlib
 
 import pytest
@@ -132,7 +133,7 @@ def test_sweep_restarts_after_a_partial_database_copy(session, loss):
 
 
 def test_a_row_that_the_deletion_has_passed_is_deleted_later(server, session):
-    """The row goes once it has been expired for more than six hours."""
+    """The row is deleted once it has been expired for more than six hours."""
     with clock.stopped():
         for expires in "now()", "now() - interval '1 hour'":
             add_lost_claims(session, 1, expires)

@@ -1,4 +1,5 @@
-"""Real clients get their payment after a killed sidecar, although most of them give up at a 409."""
+"""After a sidecar is killed, real HTTP clients still get their payment's response, even though most of them
+give up on a 409."""
 import contextlib
 import json
 import pathlib

@@ -1,4 +1,4 @@
-"""A store uses all shards of a Redis Cluster. At night, the tests also run against Valkey."""
+"""A store uses all shards of a Redis Cluster. In the nightly tier, the tests also run against Valkey."""
 import concurrent.futures
 import itertools
 import pathlib
@@ -76,7 +76,7 @@ def test_a_dead_master_fails_only_its_own_keys(backend, shop):
     lines = ["cluster-require-full-coverage no", "appendonly yes", "appendfsync always"]
     with Cluster(3, program=backend, lines=lines) as nodes, sidecar_for(shop, store_at(nodes.owner)) as early:
         first = {key: once_available(early, key) for key in KEYS}
-        # This master is the only one in the url, and has the marker of the format.
+        # This master is the only one listed in the url, and it holds the store's format marker.
         nodes.owner.kill()
         with sidecar_for(shop, store_at(nodes.others[0])) as late:
             wait_until(lambda: late.admin("/ready").status == 200)
@@ -93,7 +93,7 @@ def test_a_dead_master_fails_only_its_own_keys(backend, shop):
 def test_a_slot_on_two_masters_delays_only_its_own_keys(backend, shop):
     with Cluster(2, tag=tag_of("a"), program=backend, tls=ROOT.issue("localhost")) as nodes:
         source, (target,) = nodes.owner, nodes.others
-        # The seed names IP addresses, which the certificate does not list.
+        # The seed node reports the other nodes by IP address, which the certificate does not list.
         stores = {"keys": {"url": f"rediss://localhost:{target.port}", "ca": str(ROOT.ca),
                            "operation_timeout": "10s"},
                   "hasty": {"url": f"rediss://localhost:1,localhost:{source.port}", "ca": str(ROOT.ca),
@@ -105,7 +105,8 @@ def test_a_slot_on_two_masters_delays_only_its_own_keys(backend, shop):
             assert {once_available(sidecar, key, "hasty").status for key in KEYS} == {200}
             assert not stored_keys(target), "a hash tag in the prefix keeps a store on one shard"
 
-            # Each master has a part of what a claim reads. A long move is reported.
+            # During this migration, the entries that a claim reads are split between two masters. The sidecar
+            # reports a migration that takes too long.
             nodes.begin_migration(target)
             nodes.migrate(target, [name for name in nodes.keys() if "}o:" not in name])
             refused = [pool.submit(post_to_store, sidecar, key, "hasty", fields)
@@ -181,7 +182,8 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
         stranger.ask("CONFIG", "SET", "port", moved.port, "cluster-announce-port", moved.port)
         stranger.port = moved.port
         sidecar.wait_for_log("does not know any node of this store's cluster")
-        # Our own node must keep responding for longer than kRebuiltAfter, so the clock cannot jump.
+        # The store's real node must keep responding for longer than kRebuiltAfter, so the test cannot skip
+        # the time with advance().
         clock.sleep(8)
         assert {post_to_store(sidecar, key).status for key in KEYS} == {200, 503}
         assert stranger.ask("DBSIZE") == 0

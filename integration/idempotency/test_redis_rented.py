@@ -1,5 +1,5 @@
-"""Redis as people rent it: TLS, Sentinels with a password, forbidden commands, wrong clocks, replicas, and
-settings that lose keys. At night, the tests also run against Valkey."""
+"""Tests Redis as managed services offer it: with TLS, Sentinels with a password, forbidden commands, wrong
+clocks, replicas, and settings that lose keys. In the nightly tier, the tests also run against Valkey."""
 import concurrent.futures
 import re
 import signal
@@ -205,7 +205,7 @@ def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(back
             paid(sidecar, "cut")
             (entry,) = listed(sidecar)
             (name,) = master.ask("KEYS", "*" + entry["id"])
-            master.ask("SETRANGE", name, 0, "\x03")  # the phase "unknown"
+            master.ask("SETRANGE", name, 0, "\x03")  # sets the entry's phase to "unknown"
             replica.signal(signal.SIGSTOP)
             done = keys_command(sidecar, "resolve", entry["id"], "--executed")
             assert done.returncode != 0

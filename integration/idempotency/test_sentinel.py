@@ -1,4 +1,4 @@
-"""Every worker of a sidecar follows a planned fail-over of Redis Sentinel."""
+"""Every worker of a sidecar follows a planned failover of Redis Sentinel."""
 import pytest
 
 from harness.idempotency.redis_servers import Server, accepted, installed, post_to_store, sidecar_for
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.skipif(not installed("redis-server"), reason="redis-ser
 def test_keys_from_before_and_after_a_planned_failover_are_replayed():
     with Server() as master, Server(f"replicaof 127.0.0.1 {master.port}") as replica:
         # Sentinel looks for replicas at its start, and then only every ten seconds. After the first sync the
-        # master may hold new writes back for a second, and a fail-over would lose them.
+        # master may hold new writes back for a second, and a failover would lose them.
         master.wait_for_replicas(1)
         with Server(f"sentinel monitor m 127.0.0.1 {master.port} 1", sentinel=True) as sentinel, \
                 app() as upstream:
@@ -24,7 +24,7 @@ def test_keys_from_before_and_after_a_planned_failover_are_replayed():
                 keys = [f"after-{number}" for number in range(8)]
                 for key in keys:
                     wait_until(lambda: post_to_store(sidecar, key).status == 200)
-                master.ask("FLUSHALL")  # as its coming resync will
+                master.ask("FLUSHALL")  # the old master's resync would do the same
                 for key in "before", *keys:
                     assert post_to_store(sidecar, key).one("idempotent-replayed") == b"true", key
                 assert len(upstream.heads) == 1 + len(keys)

@@ -17,7 +17,7 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.slow
 
-# The retry budget allows only three resends for so many calls.
+# With this many calls, the retry budget allows only three retries.
 CALLS = 8
 
 
@@ -105,7 +105,7 @@ def test_the_commands_pay_during_a_restart(pool):
     old, other = service.application(), service.application()
     with deployed([other, old].pop) as (caller, links, (replica, _)):
         links[1].refuse()
-        # This command lasts until its input is closed.
+        # Substitute a command that runs until its input is closed.
         pause = pause.replace("-- systemctl restart payments",
                               f"--admin 127.0.0.1:{replica.admin_port} -- sh -c 'echo running; cat'")
         curl = shlex.split(curl.replace(":7001", f":{caller.port}"))

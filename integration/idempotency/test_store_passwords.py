@@ -1,4 +1,4 @@
-"""The password of a shared store changes while its sidecar runs."""
+"""Tests changing the password of a shared store while its sidecar runs."""
 import os
 
 import pytest

@@ -1,4 +1,4 @@
-"""A sidecar whose store has never worked is unready, so that a rolling update stops at it."""
+"""A sidecar whose store has never worked is not ready, so that a rolling update stops at that pod."""
 import pytest
 
 from harness import clock, free_port, toml_table

@@ -1,8 +1,8 @@
-"""One set of rules for all kinds of store: keys with an unknown outcome, `outrider keys`, and sidecars that
-are killed.
+"""Tests the rules that all kinds of store share: keys with an unknown outcome, `outrider keys`, and
+sidecars that are killed.
 
-No test waits for an attempt_end: StoreKind.pass_time() moves the store's clock. test_keys_slow.py waits for
-the real one.
+No test waits for an attempt_end: StoreKind.pass_time() moves the store's clock. test_keys_slow.py
+waits for the real one.
 """
 import contextlib
 import datetime
@@ -50,7 +50,8 @@ def wait_for_alert(sidecar, text):
 
 @pytest.fixture(scope="module")
 def subjects():
-    """Yields a function that starts one sidecar and store for each kind."""
+    """Yields a function that returns the sidecar and store of a given kind. Each kind is started only
+    once."""
     made = {}
     with contextlib.ExitStack() as stack:
         def subject_of(kind):
@@ -254,7 +255,7 @@ def test_a_key_of_several_entries_changes_nothing(subject):
         for name in "ab":
             cut(sidecar, key, body=name.encode(), fields=[("Authorization", name)])
         ids = [digest_of(key, scope=(("credentials", f"authorization: {name}"),)) for name in "ab"]
-        cut(sidecar, ids[0])  # a key that imitates an id
+        cut(sidecar, ids[0])  # an idempotency key that looks like another key's ID
         subject.store.pass_time(ATTEMPT)
         said = resolve(sidecar, single, key, "--executed", code=1)
         assert ids[0] in said and ids[1] in said and "nothing was changed" in said
@@ -385,7 +386,8 @@ def test_a_key_on_the_command_line_is_taken_as_it_is(subject):
 
 @any_store
 def test_a_hostile_key_reaches_no_terminal_log_or_page(subject):
-    """No key has a C0 control, but a key in a body may have a C1 control, such as CSI."""
+    """A key cannot contain a C0 control character, but a key taken from a body can contain a C1 control
+    character, such as CSI."""
     key = "<script>alert(1)</script>\x9b2J\x85"
     with endpoints(closes) as (app,):
         sidecar = subject.serve(app.port, idempotency={"mode": "webhook", "key": ["json:/id"]})
@@ -438,7 +440,8 @@ def unknown_gauge(sidecar):
 
 
 def assert_reported(sidecar, keys, count):
-    """The log and the gauge come first, because they must not depend on someone opening the admin UI."""
+    """Checks the log and the gauge before the alert, because they must not depend on someone opening the
+    admin UI."""
     wait_until(lambda: all(f'outcome of key "{key}"' in sidecar.log(limit=None) for key in keys), 30,
                "the keys in the log", interval=0.1)
     assert unknown_gauge(sidecar) == count

@@ -21,7 +21,7 @@ PAYMENTS = 1000
 
 
 class Payments:
-    """A service that knows nothing of keys: it commits every request that it does not refuse."""
+    """A service without support for idempotency keys. It commits every request that it does not reject."""
 
     def __init__(self):
         self.booked, self.refused = collections.Counter(), set()

@@ -1,5 +1,5 @@
-"""Runs the text of docs/recipes/webhooks.md: real receivers behind the guides' files, and the senders'
-libraries."""
+"""Follows docs/recipes/webhooks.md, with real receivers behind the guide's config files and the
+senders' own libraries."""
 import base64
 import contextlib
 import hmac

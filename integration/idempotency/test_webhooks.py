@@ -1,4 +1,5 @@
-"""`key`, `mode = "webhook"` and multipart bodies. What depends on the store runs with each kind."""
+"""Tests `key`, `mode = "webhook"` and multipart bodies. Tests that depend on the store run with each kind of
+store."""
 import contextlib
 import gzip
 import json
@@ -34,7 +35,7 @@ def each_store(request):
 
 @pytest.fixture
 def subject():
-    """An alert would outlive its test, so each test gets a sidecar."""
+    """Each test gets its own sidecar, because an alert would otherwise carry over to the next test."""
     yield from subject_with("memory")
 
 
@@ -135,7 +136,7 @@ def test_a_refusal_that_is_cut_short_frees_the_key(subject):
 
 
 def test_a_forger_who_does_not_read_a_large_refusal_holds_no_key(subject):
-    page = b"x" * (8 << 20)  # more than the sockets buffer
+    page = b"x" * (8 << 20)  # more than the socket buffers hold
     with endpoints(Turns(status(401, page), BOOKS)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=WEBHOOK), fresh_key()
         with posted(sidecar, body=event(key)) as forger:
@@ -172,7 +173,7 @@ def test_which_parts_of_a_delivery_form_its_key(subject):
 def test_a_delivery_may_have_16_mib_and_its_response_any_size(subject):
     with endpoints(status(200, b"x" * 300_000)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=WEBHOOK), fresh_key()
-        # This takes a second of CPU under a sanitizer, of which a busy machine gives little.
+        # Under a sanitizer, this takes a second of CPU time, which can take much longer on a busy machine.
         with RawClient(sidecar.port, timeout=120) as client:
             assert len(client.request(post_bytes(body=event(key).rjust(16 << 20))).body) == 300_000
         assert_status_replayed(post(sidecar, body=event(key)), 200)

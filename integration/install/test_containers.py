@@ -1,6 +1,8 @@
-"""Runs docs/recipes/compose.md and the Dockerfile of one-container.md, with the image of `.ci/release image`.
+"""Runs docs/recipes/compose.md and the Dockerfile of one-container.md, with the image of
+`.ci/release image`.
 
-podman gets its own store and network namespace, so the guides' names and ports disturb nothing.
+podman gets its own store and network namespace, so the guides' names and ports do not conflict with
+anything on the machine.
 """
 import contextlib
 import json
@@ -72,7 +74,7 @@ def host():
     image = "localhost/outrider:" + run("--version").stdout.strip()
     if subprocess.run(["podman", "image", "exists", image]).returncode != 0:
         pytest.skip(f"needs the image {image}")
-    # podman refuses a directory whose path is as long as that of tmp_path.
+    # podman rejects a directory with a path as long as tmp_path's.
     with tempfile.TemporaryDirectory() as folder, contextlib.closing(namespace_or_skip()) as namespace:
         host = Host(namespace, pathlib.Path(folder))
         host.load(image)
@@ -107,7 +109,8 @@ def test_the_example_keeps_its_keys_and_is_ready_only_with_its_service(host):
     host.run("podman stop examples_app_1")
     host.wait_for(READY, code=1)
     assert "app:3000" in host.attempt(READY).stderr
-    # The container comes back with another address, and no request makes outrider look for it.
+    # The container comes back with a different address. Outrider must find it without a request to trigger
+    # the lookup.
     host.run("podman start examples_app_1")
     host.wait_for(READY)
 

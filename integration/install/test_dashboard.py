@@ -1,4 +1,4 @@
-"""The Grafana dashboard's queries, asked of a real Prometheus that scrapes real sidecars and a control
+"""Runs the Grafana dashboard's queries against a real Prometheus that scrapes real sidecars and a control
 plane."""
 import contextlib
 import json
@@ -41,7 +41,7 @@ class Prometheus(Process):
     def __init__(self, jobs):
         super().__init__()
         self.port = free_port()
-        # It scrapes itself too, as a foreign process that no panel may show.
+        # Prometheus also scrapes itself, as an unrelated process that must not appear in any panel.
         self.jobs = {**jobs, "foreign": [self.port]}
 
     def command(self):
@@ -179,7 +179,7 @@ def test_the_variables_list_the_targets_and_select_them(scene):
 
 
 def test_first_dashboard_row_shows_problems(scene):
-    """This test ruins the scenario, so it comes last."""
+    """This test breaks the shared setup, so it comes last."""
     prometheus, sidecars, application = scene
     for title in ("Sidecars down", "Not ready", "Endpoints out", "No leader", "Unknown keys",
                   "Control plane: no leader"):

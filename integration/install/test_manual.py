@@ -1,4 +1,4 @@
-"""The manual page and the completion for bash know every command and option of the program."""
+"""The manual page and the bash completion cover every command and option of the program."""
 import functools
 import pathlib
 import re

@@ -1,4 +1,5 @@
-"""What a user of another Linux than Debian is told. Only the file os-release pretends; CMake is real."""
+"""Tests the messages that users of Linux distributions other than Debian see. Only the os-release file is
+faked, and CMake is real."""
 import os
 import re
 import subprocess

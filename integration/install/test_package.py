@@ -1,4 +1,5 @@
-"""The files that scripts/package has made in build/package. `.ci/release image` runs both."""
+"""Tests the files that scripts/package has built in build/package. `.ci/release image` runs that script and
+these tests."""
 import json
 import os
 import pathlib
@@ -18,7 +19,7 @@ pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 
 ROOT = pathlib.Path(__file__).parents[2]
 FILES = ROOT / "build/package"
-# This processor lacks pointer authentication, whose emulation makes a login with SCRAM take seconds.
+# Emulate a processor without pointer authentication. Emulating that feature makes a SCRAM login take seconds.
 EMULATORS = {"amd64": ["qemu-x86_64"], "arm64": ["qemu-aarch64", "-cpu", "cortex-a72"]}
 NATIVE = "arm64" if os.uname().machine == "aarch64" else "amd64"
 each_architecture = pytest.mark.parametrize("architecture", EMULATORS)

@@ -1,5 +1,5 @@
-"""Which scenarios page on-call, and how soon. The replicas are models; test_pager_sidecars.py has real
-ones."""
+"""Tests which scenarios page on-call, and how soon. The replicas are simulated.
+test_pager_sidecars.py uses real ones."""
 import collections
 import dataclasses
 import re
@@ -11,7 +11,7 @@ from harness.monitoring.alert_rules import check_scrapes, series_name
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
 
-# A scrape comes each half minute. Number 0 is the first one after the event.
+# Scrapes are 30 s apart. Scrape 0 is the first one after the incident begins.
 BEFORE, LASTING = range(-31, 0), range(40)
 WORST_HARM = {kind: (if_severe or harm).lower() for kind, harm, if_severe in re.findall(
     r'\{"([a-z ]+)", +k(\w+), +(?:k(\w+))?', (SOURCE / "base/alert_table.h").read_text())}
@@ -26,7 +26,7 @@ def after(minutes):
 
 
 def per_minute(requests, during=LASTING):
-    """Like the next two functions, this one lists the number of a scrape for each request."""
+    """Returns one scrape number for each request, as do the next two functions."""
     return list(during) * (requests // 2)
 
 
@@ -44,13 +44,14 @@ def minute_after(requests):
 
 @dataclasses.dataclass
 class Replica:
-    """Gets `rate` requests a minute, and serves those that neither fail, are refused nor are abandoned."""
+    """A simulated replica that gets `rate` requests per minute. It serves all that are not listed as failed,
+    rejected or abandoned."""
 
     rate: int = 60
     fails: list = ()
     refuses: list = ()
     abandoned: list = ()
-    route: str = "app"  # of these three
+    route: str = "app"  # the route of the failed, rejected and abandoned requests
     listener: str = "inbound"
     alerts: dict = dataclasses.field(default_factory=dict)
     unready: list = ()
@@ -106,7 +107,7 @@ DEAD_APPLICATION, DEAD_SIDECAR = Replica(unready=LASTING), Replica(dead=LASTING)
 ONE_MINUTE_IN_FIVE = [scrape for scrape in LASTING if scrape % 10 < 2]
 TWO = one_every(2)[:2]
 
-# Each row has the rules that fire, within how many minutes, and the replicas.
+# Each row has the rules that must fire, the minutes within which they must fire, and the replicas.
 OUTAGES = {
     "all fail": ("RequestsFail", 6, [FAILS_ALL]),
     "all fail, one request in two minutes": ("RequestsFail", 10, [Replica(0, fails=one_every(2))]),
@@ -149,7 +150,8 @@ OUTAGES = {
     "the quorum has no leader": ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
     "all nodes of the quorum are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
 
-    # These scenarios should not page on-call. docs/reference/alerts.md explains each LIMIT.
+    # These scenarios page on-call, although ideally they would not. docs/reference/alerts.md
+    # explains each LIMIT.
     "LIMIT: a stranger keeps provoking the application's 5xx":
         ("RequestsFail", 6, [Replica(0, fails=per_minute(12))]),
     "LIMIT: a stranger keeps abandoning an idle route's slow requests":
@@ -194,7 +196,7 @@ CALM = {
     "a stranger causes evictions": [Replica(alerts={"traffic evicted": LASTING})],
     "one client hits its rate limit": [Replica(refuses=per_minute(20))],
 
-    # These scenarios should page on-call.
+    # These scenarios do not page on-call, although ideally they would.
     "LIMIT: payments are 0.1 % of one route, and get 500": [Replica(500, fails=one_every(2))],
     "LIMIT: two services share a job, and one is dead": [DEAD_APPLICATION, WELL],
     "LIMIT: quiet and hung, but probes succeed": [Replica(8, abandoned=per_minute(2))],

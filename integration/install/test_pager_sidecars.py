@@ -1,4 +1,5 @@
-"""The shipped alerting rules judge the scrapes of real sidecars. The virtual clock skips the minutes."""
+"""Evaluates the shipped alerting rules on the scrapes of real sidecars. The virtual clock skips the waiting
+time."""
 import pytest
 
 from harness import clock, free_port, toml_table
@@ -12,14 +13,14 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
 
 
 def watch(sidecars, minutes, traffic=lambda minute: None):
-    """Returns a scrape of all sidecars for each half minute."""
+    """Scrapes all sidecars every 30 s of virtual time, and returns the scrapes."""
     scrapes = []
     for step in range(2 * minutes + 1):
         scrapes.append({})
         for sidecar in sidecars:
             target = {"job": "shop", "instance": sidecar.admin_port}
             for metric, labels, value in ("up", {}, 1), *scrape(sidecar).order:
-                # The latency depends on the machine.
+                # Leave out the histograms, because latency depends on the machine.
                 if not metric.endswith("_bucket"):
                     scrapes[-1][series_name(metric, **target, **labels)] = value
         traffic(step / 2)

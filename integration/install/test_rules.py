@@ -13,7 +13,7 @@ ALWAYS, NEVER, RISING = "1+0x70", "0+0x70", "0+10x70"
 
 
 def assert_fired(series, **severities):
-    """Takes series with one value a minute, and the severities of all rules that must fire."""
+    """Asserts which rules fire, and with what severity. Each series has one value per minute."""
     check_rules(series, severities, interval="1m", minutes=70)
 
 

@@ -27,7 +27,8 @@ def test_it(command):
 
 
 def make_project(folder, unit, integration):
-    """Each half has a good test, and one that runs the given shell command."""
+    """Creates a project whose unit tests and integration tests each have one test that passes and one that
+    runs the given shell command."""
     shutil.copytree(SOURCE / "scripts", folder / "scripts")
     shutil.copytree(SOURCE / "integration/harness", folder / "integration/harness")
     for file in "CMakePresets.json", "integration/pytest.ini":

@@ -1,4 +1,4 @@
-"""Plants each fault that `outrider check` must find, in a whole cluster."""
+"""Creates each misconfiguration that `outrider check` must find, in a whole cluster."""
 import json
 
 import pytest
@@ -15,7 +15,8 @@ class ShopWorkload(Reader):
     kind = "Deployment"
 
     def apply(self, *flags):
-        """Without flags, the workload has no sidecar. A StatefulSet replaces only the pods that we delete."""
+        """Deploys the workload, with a sidecar only if there are `flags`. A StatefulSet replaces only the
+        pods that the test deletes."""
         workload, service = yaml.safe_load_all(DEPLOYMENT.read_text())
         workload["kind"] = self.kind
         if self.kind == "StatefulSet":
@@ -108,7 +109,7 @@ def test_a_wrong_password_stops_the_rollout_until_the_secret_is_fixed(shop):
     shop.transfer(("shop", 80), "meanwhile")
 
     namespace.server.patch(namespace.path("secrets", "new"), {"stringData": {"url": "redis://shop-keys"}})
-    # A change of a pod makes its kubelet renew the mounted Secret at once.
+    # Changing a pod makes its kubelet refresh the mounted Secret immediately.
     namespace.kubectl("annotate", "pods", "-l", "app=shop", "renew=now")
     shop.await_workloads()
     assert not shop.findings()

@@ -1,4 +1,5 @@
-"""`discover = "kubernetes:…"` against the API server. No controller runs, so the tests write the slices."""
+"""Tests `discover = "kubernetes:…"` against the API server. No controller runs, so the tests write the
+EndpointSlices themselves."""
 import collections
 import contextlib
 
@@ -33,7 +34,7 @@ def pod_app(name):
 
 
 def write_slice(namespace, name, ports, *conditions, service="ledger"):
-    """Creates or replaces a slice, whose pods have the addresses from POD on."""
+    """Creates or replaces an EndpointSlice, whose pods have consecutive addresses starting at POD."""
     body = {"metadata": {"name": name, "labels": {"kubernetes.io/service-name": service}},
             "addressType": "IPv4", "ports": [{"name": one, "port": port} for one, port in ports.items()],
             "endpoints": [{"addresses": [f"10.9.{n // 250}.{n % 250 + 1}"], "conditions": one}

@@ -1,4 +1,4 @@
-"""A deleted pod leaves its callers' clusters within 1 s, under load, in a whole cluster."""
+"""Callers stop using a deleted pod within 1 s. The test runs under load, in a whole cluster."""
 import json
 import time
 
@@ -35,7 +35,8 @@ def deploy(namespace):
     namespace.kubectl("create", "serviceaccount", "ledger")
     namespace.kubectl("create", "configmap", "caller", f"--from-literal=sidecar.toml={CALLER}")
     namespace.apply((REPOSITORY / "deploy/kubernetes/discovery.yaml").read_text())
-    # The pause is short, so a caller that is late sends requests to a closed port.
+    # The preStop sleep is short, so a caller that learns of the deletion late sends requests to a closed
+    # port.
     namespace.apply(workload("ledger", 3, {"image": image, "args": ["ledger", "--listen", "0.0.0.0:8080"],
                                            "lifecycle": {"preStop": {"sleep": {"seconds": 2}}},
                                            "readinessProbe": listens}))

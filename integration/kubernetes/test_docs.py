@@ -78,7 +78,7 @@ def the_example_replays(reader):
     addresses = reader.addresses("ledger")
     assert len(addresses) == 3 and reader.executions(addresses) == 1
 
-    # While Redis is gone no key is executed, and a new Redis knows the keys of the old one.
+    # While Redis is down, no request with a key is executed. The new Redis pod still has the old one's keys.
     booked = 201, reader.transfer(addresses[0], "rent-2")
     reader.run(["kubectl scale statefulset ledger-keys --replicas=0"])
     wait_until(lambda: not reader.namespace.pods("app=ledger-keys"), TIMEOUT, "Redis's end", POLL_INTERVAL)
@@ -91,7 +91,7 @@ def the_example_replays(reader):
 
 def one_pod_executes(app):
     def check(reader):
-        # The ledgers number their transfers, so two ledgers would both begin with 1.
+        # Each ledger numbers its transfers from 1, so two different ledgers would both return 1.
         ids = [json.loads(reader.transfer(address, uuid.uuid4().hex))["id"]
                for address in reader.addresses(app)]
         assert ids == [1, 2]

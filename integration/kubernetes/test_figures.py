@@ -1,4 +1,5 @@
-"""The two guarantees in a whole cluster, under load through the Service. Each test prints what it measured.
+"""Tests the two main guarantees (each key is executed once, and there is one leader) in a whole cluster,
+under load through the Service. Each test prints what it measured.
 
 The evidence comes from the applications and from the node, never from the sidecars. The same runs without
 outrider show that the checks can fail.
@@ -27,7 +28,7 @@ EXAMPLE = REPOSITORY / "deploy/kubernetes/example"
 ORDERLY = ("start", "rolling restart", "scaling")
 LEASE_SECONDS = 15
 
-# It records when it worked on each request, on the node's monotonic clock.
+# This service records when it worked on each request, using the node's monotonic clock.
 RECORDER = """
 const now = () => Number(process.hrtime.bigint()) / 1e9
 const server = require('http').createServer((request, response) => {
@@ -56,7 +57,7 @@ class Workload:
         self.data.chmod(0o777)
 
     def manifests(self, image, command, replicas, probe="/", mounts=()):
-        """Returns what somebody would write who has never heard of outrider."""
+        """Returns ordinary manifests, with nothing specific to Outrider."""
         labels = {"app": self.name}
         container = {"name": "app", "image": image, "command": command,
                      "resources": {"requests": {"cpu": "500m"}},
@@ -74,7 +75,8 @@ class Workload:
     def node_manifests(self, arguments, replicas, probe="/", mounts=()):
         # Debian's Node.js keeps some of its own modules in this directory.
         mounts = [*mounts, *filter(os.path.isdir, ["/usr/share/nodejs"])]
-        # Without a static program, the wrapper of --exec needs outrider's libraries in this image.
+        # Unless a static binary is used, the wrapper of --exec needs outrider's shared libraries in this
+        # image.
         image = self.cluster.image("node:1", "node", PROGRAM)
         return self.manifests(image, ["node", *arguments], replicas, probe, mounts)
 
@@ -140,7 +142,8 @@ def processes(cluster, program):
             return arguments.read().removeprefix(b"/usr/bin/").startswith(prefix)
 
     found = list(filter(matches, (f"{table}/{name}" for name in os.listdir(table) if name.isdigit())))
-    # A process that passes this second check was alive when the last one was found.
+    # Check again. A process that is still alive now was also alive when the last one was found, so they all
+    # overlapped.
     return list(filter(matches, found))
 
 
@@ -206,7 +209,7 @@ class Writers(Workload):
     def start(self, *inject_flags):
         self.apply(self.node_manifests(["-e", RECORDER], 2), *inject_flags)
         with Load(self.namespace, self.name, 80, copies=3) as load:
-            # Requests wait for the first election, which takes a lease.
+            # Requests wait for the first election, which takes as long as one lease.
             load.await_successes()
             yield load
 
@@ -222,7 +225,7 @@ class Writers(Workload):
         self.cluster.run("kill", "-KILL", os.path.basename(sidecar))
 
     def faults(self, title, load, report):
-        """Counts the tokens that fell, and the terms that overlap an earlier one.
+        """Counts the tokens that decreased, and the terms that overlap an earlier one.
 
         A term lasts from the first to the last request that one pod got with one token.
         """
@@ -244,7 +247,8 @@ class Writers(Workload):
 
 @pytest.fixture
 def own_cluster():
-    """After an outage of the API server, a new Service can stay unreachable for minutes."""
+    """Yields a separate cluster, because a new Service can stay unreachable for minutes after an outage of
+    the API server."""
     with Cluster() as cluster:
         yield cluster
 
@@ -289,7 +293,7 @@ def test_without_outrider_both_replicas_write(cluster_namespace, report):
 
 @contextlib.contextmanager
 def census(cluster, program):
-    """Yields a list that gets the living processes of the program, fifty times a second."""
+    """Yields a list to which the program's running processes are appended 50 times per second."""
     samples, over = [], threading.Event()
 
     def count():
@@ -309,7 +313,7 @@ def measure_json_server(namespace, title, report, *inject_flags, strategy="Rolli
     """json-server reads its file once, and overwrites it after each response."""
     modules = node_environment("json-server", "nightly")["NODE_PATH"]
     notes = Workload(namespace, "notes")
-    # The file's name tells these processes from those of an earlier test.
+    # The unique file name distinguishes these processes from those of an earlier test.
     (notes.data / f"{namespace.name}.json").write_text('{"notes": []}')
     arguments = [f"{modules}/json-server/lib/cli/bin.js", "--quiet", "--host", "0.0.0.0", "--port", "3000",
                  f"/data/{namespace.name}.json"]

@@ -28,7 +28,8 @@ spec:
 
 @pytest.fixture(params=[3, 4])
 def shell(request, namespace, tmp_path):
-    """Returns a function that runs a script with one version of Helm, beside the chart in `tmp_path`."""
+    """Returns a function that runs a script with one version of Helm, in `tmp_path`, which holds the
+    chart."""
     tools = f"/usr/local/lib/outrider-tests/helm{request.param}/bin"
     if not shutil.which("helm", path=tools):
         pytest.skip(f"Helm {request.param} is not installed (scripts/setup nightly)")

@@ -1,5 +1,5 @@
-"""The output of `outrider inject` in a whole cluster, for manifests that test_figures.py and the docs do not
-cover."""
+"""Tests the output of `outrider inject` in a whole cluster, for manifests that test_figures.py and
+the docs do not cover."""
 import json
 import os
 import pathlib
@@ -21,7 +21,8 @@ PAUSE = "          lifecycle: { preStop: { sleep: { seconds: 10 } } }\n         
 
 
 def shop(namespace, port):
-    """Returns one replica that already pauses before it stops, as each rollout without failures needs."""
+    """Returns manifests for one replica that already sleeps before it stops. Any rollout needs that to avoid
+    failed requests."""
     return (DEPLOYMENT.replace("registry.example/outrider:0.9.0", namespace.server.outrider_image())
             .replace("3000", str(port)).replace("replicas: 2", "replicas: 1")
             .replace("          ports:\n", PAUSE))
@@ -72,7 +73,8 @@ def test_the_printed_patch_prepares_a_port_without_a_name(cluster_namespace):
     assert_keys_hold(cluster_namespace)
 
 
-# Like Django in production, it redirects a request that has not come by TLS. It ends in order after SIGTERM.
+# Like Django in production, this site redirects requests that did not arrive over TLS. It shuts down
+# gracefully after SIGTERM.
 SITE = """
 let ending = false
 process.on('SIGTERM', () => { ending = true; setTimeout(process.exit, 2000) })
@@ -108,7 +110,7 @@ def test_no_request_fails_behind_an_ingress_during_injection_or_removal(cluster_
     injected = inject(namespace, original, *flags.split())
     ingress = Nginx(80, timeout="60s")
     ingress.upstream_host = namespace.address("shop", 80)[0]
-    # Only a new connection asks the Service for an endpoint.
+    # Make nginx reconnect often, because the Service picks an endpoint only for a new connection.
     ingress.keepalive_requests = 5
     ingress.directives = "proxy_set_header X-Forwarded-Proto https; proxy_next_upstream off;"
     steps = {"plain rolling update": lambda: namespace.kubectl("rollout", "restart", "deployment/shop"),
@@ -134,7 +136,7 @@ def test_no_request_fails_behind_an_ingress_during_injection_or_removal(cluster_
 
 
 def is_pruned(manifest):
-    """Says whether Argo CD or Flux deletes an object that has left Git."""
+    """Returns whether Argo CD or Flux would delete this object once it is removed from Git."""
     marks = manifest["metadata"].get("annotations", {})
     return (marks.get("argocd.argoproj.io/sync-options") != "Prune=false"
             or marks.get("kustomize.toolkit.fluxcd.io/prune") != "disabled")
@@ -145,7 +147,8 @@ def test_no_request_fails_when_a_commit_with_a_leader_is_reverted(cluster_namesp
         namespace.kubectl("apply", "--server-side", "-f", "-", input=text)
 
     namespace = cluster_namespace
-    # The old pod must serve for longer than a lease, and than the API server remembers a deleted account.
+    # The old pod must keep serving for longer than a lease lasts, and for longer than the API server caches a
+    # deleted service account.
     original = shop(namespace, 3000).replace("periodSeconds: 1", "initialDelaySeconds: 30")
     injected = inject(namespace, shop(namespace, 3000), "--leader")
     sync(injected)
@@ -163,7 +166,7 @@ def test_no_request_fails_when_a_commit_with_a_leader_is_reverted(cluster_namesp
 def test_each_pod_answers_a_scrape_itself(cluster_namespace):
     namespace = cluster_namespace
     workload, service = yaml.safe_load_all(shop(namespace, 3000).replace("replicas: 1", "replicas: 2"))
-    # The ledger has no metrics. Its list of transfers also tells one pod from another.
+    # The ledger has no metrics, so its list of transfers stands in. That list also identifies the pod.
     service["metadata"]["annotations"] = {"prometheus.io/scrape": "true", "prometheus.io/path": "/transfers"}
     deploy(namespace, inject(namespace, yaml.safe_dump_all([workload, service]), "--leader"))
     with Load(namespace, "shop", 80) as load:

@@ -1,4 +1,4 @@
-"""Groups that elect through a Lease of a real API server, with the smallest Role."""
+"""Tests groups that elect their leader through a Lease on a real API server, with a minimal Role."""
 import contextlib
 import itertools
 import json
@@ -28,7 +28,8 @@ HEALTH = {"path": "/healthz", "interval": "500ms", "timeout": "500ms", "healthy_
 
 
 class Replicas:
-    """Starts sidecars with a ledger each. With the default lease, a busy machine costs no leader its lead."""
+    """Starts sidecars with a ledger each. They use the default lease, so that a busy machine does not cause a
+    change of leader."""
     freezes = 0
     assert_writes_once_in_order = Group.assert_writes_once_in_order
 
@@ -39,7 +40,7 @@ class Replicas:
         self.sidecars, self.written = [], []
 
     def shorten_first_wait(self):
-        """Creates a Lease without a secret, whose holder is gone after a second."""
+        """Creates a Lease that has no secret and expires after a second."""
         self.api.put(self.path, {"metadata": {"name": "ledger"},
                                  "spec": {"holderIdentity": "a person", "leaseDurationSeconds": 1}})
 
@@ -273,7 +274,8 @@ def test_a_missing_permission_is_named_until_it_is_granted(replicas):
 
 
 def test_a_slow_leader_keeps_its_lease_and_a_frozen_one_is_replaced(replicas):
-    # Checks overlap as with the defaults, but a stall of the machine does not reach this timeout.
+    # Health checks overlap, as with the defaults, but the longer timeout keeps a stalled machine from failing
+    # them.
     leader, follower = replicas.pair(kind=BusyLedger, health={**DEFAULT_CHECK, "timeout": "12s"})
     leader.ledger.delay = follower.ledger.delay = 3
     assert [append(follower, b"").status for _ in range(3)] == [200] * 3
@@ -296,7 +298,7 @@ def test_a_cold_standby_moves_and_survives_a_crash(namespace):
         second.kill()
         assert group.leader(besides=[second]).get().status == 200
         for member in group.members:
-            member.wrapper.kill()  # the program would not stop cleanly
+            member.wrapper.kill()  # SIGKILL, because the program would not stop cleanly
 
 
 def test_draining_sidecar_without_successor_waits_for_its_program_to_save(namespace):
@@ -385,7 +387,7 @@ def test_a_leader_without_its_store_waits_for_a_member_that_has_one(replicas):
         links[1].heal()
         leads(second)
 
-    # A member without a store still takes over from a leader that stops.
+    # A member whose store is down still takes over from a leader that shuts down.
     second.signal(signal.SIGTERM)
     assert second.wait() == 0
     leads(first)

@@ -1,4 +1,4 @@
-"""deploy/kubernetes and the output of `outrider inject`, as a real API server takes them."""
+"""Tests that a real API server accepts deploy/kubernetes and the output of `outrider inject`."""
 import copy
 import functools
 import json
@@ -295,7 +295,7 @@ def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
 @pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "quorum"]])
 @pytest.mark.needs("kubectl", "envsubst")
 def test_envsubst_replaces_only_the_variables_of_the_user(tmp_path, flags):
-    """Flux substitutes after kustomize, which writes the YAML anew."""
+    """Flux substitutes variables after kustomize has rewritten the YAML."""
     (tmp_path / "shop.yaml").write_text(yaml.safe_dump_all(injected(shop(image="shop:${TAG}"), *flags)))
     (tmp_path / "kustomization.yaml").write_text("resources: [shop.yaml]")
     substituted = parse(shell("kubectl kustomize | envsubst", tmp_path, TAG="7").stdout)
@@ -363,7 +363,7 @@ def test_inject_and_the_api_server_agree_about_a_quota(namespace, name, bound, f
     objects, quota = shop(resources=SMALL), manifest("ResourceQuota", hard={name: bound})
     objects[0]["spec"].update(replicas=1, strategy={"type": "Recreate"})
     namespace.server.post(namespace.path("resourcequotas"), quota)
-    # No controller runs that would write the status.
+    # Write the quota's status by hand, because no controller is running.
     namespace.server.patch(namespace.path("resourcequotas", "shop/status"),
                            {"status": {"hard": {name: bound}, "used": {name: "0"}}})
     wait_until(lambda: "must specify" in try_pod(namespace, pod_of(shop()[0]))[1].get("message", ""), TIMEOUT,

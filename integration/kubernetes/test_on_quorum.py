@@ -1,4 +1,4 @@
-"""The real API server with three nodes of `outrider control` as its store."""
+"""Runs the real API server with three nodes of `outrider control` as its store."""
 import itertools
 import re
 
@@ -35,7 +35,8 @@ def lists_from_cache(server):
 def test_a_streaming_list_has_all_objects_and_then_a_bookmark(api_server, namespace):
     for name in "ab":
         create(namespace, "configmaps", name)
-    # Only a progress notification can tell the cache of ConfigMaps about this revision.
+    # The write is to a Secret, so the ConfigMap cache can learn of this revision only from a progress
+    # notification.
     newest = create(namespace, "secrets", "another-kind")["metadata"]["resourceVersion"]
     with api_server.watch(namespace.path("configmaps") + STREAMING_LIST) as events:
         first, second, bookmark = itertools.islice(events, 3)
@@ -49,7 +50,7 @@ def test_a_streaming_list_has_all_objects_and_then_a_bookmark(api_server, namesp
 def test_a_list_from_the_cache_has_every_acknowledged_write(api_server, namespace):
     before, created = lists_from_cache(api_server), []
 
-    # On a busy machine the API server may read its store instead.
+    # On a busy machine, the API server may read from its store instead of its cache.
     def ten_from_cache():
         created.append(create(namespace, "configmaps", f"m{len(created):05}"))
         newest = create(namespace, "secrets", f"s{len(created)}")["metadata"]["resourceVersion"]

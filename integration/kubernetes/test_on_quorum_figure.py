@@ -1,4 +1,5 @@
-"""The real API server on the control plane with much data, and the control plane's cost beside etcd's.
+"""Runs the real API server on the control plane with a lot of data, and compares the control plane's resource
+use with etcd's.
 
 Both stores have three nodes with their default settings, sync every write, and use the same disk.
 """
@@ -108,7 +109,7 @@ def test_100_mb_of_secrets_are_listed_and_watched_after_a_restart_of_everything(
     store = OutriderCluster()
     with api_server_on(store) as server:
         path = server.namespace().path("secrets")
-        store.kill(0)  # it catches up from a snapshot
+        store.kill(0)  # this node will catch up from a snapshot
         names = [f"s{number:03}" for number in range(100)]
         created = sorted(create_all(server, path, names, {"stringData": {"x": "x" * 1_000_000}}).items())
         store.restart(0)

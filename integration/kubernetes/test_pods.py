@@ -1,4 +1,4 @@
-"""The life of a pod with an injected sidecar, in a whole cluster: its readiness, and its end."""
+"""Tests the readiness and the shutdown of a pod with an injected sidecar, in a whole cluster."""
 import json
 import time
 

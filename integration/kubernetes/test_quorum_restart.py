@@ -1,4 +1,5 @@
-"""A rolling restart of deploy/kubernetes/control.yaml keeps the majority, although DNS caches."""
+"""A rolling restart of deploy/kubernetes/control.yaml keeps the majority, even though DNS responses
+are cached."""
 import concurrent.futures
 import contextlib
 import http.client
@@ -17,7 +18,8 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_clust
 
 MANIFEST = pathlib.Path(__file__).parents[2] / "deploy/kubernetes/control.yaml"
 QUORUM = "statefulset/outrider-control"
-# Without a majority the writes would stop until DNS forgets an address, which takes up to 30 s.
+# Without a majority, writes would stop until the old address expires from the DNS cache, which takes up to 30
+# s.
 PAUSE_MAX = 5
 
 

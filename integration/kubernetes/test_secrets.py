@@ -29,7 +29,7 @@ def values(text):
 def test_a_second_run_adds_a_namespace_with_the_same_values(tmp_path):
     directory = tmp_path / "secrets"
     first = values(printed(directory, "core"))["core"]
-    # Without quotes, YAML would take these names for a number and a boolean.
+    # Without quotes, YAML would parse these names as a number and a boolean.
     assert values(printed(directory, "core", "123", "no")) == {"core": first, "123": first, "no": first}
 
     other = values(printed(tmp_path / "other", "core"))["core"]

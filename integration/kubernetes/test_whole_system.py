@@ -1,6 +1,6 @@
 """Follows docs/recipes/kubernetes-fleet.md, and the Kubernetes side of quorum-tls.md, under load.
 
-Each scenario has a cluster of its own, so the commands keep their names of namespaces.
+Each scenario has a cluster of its own, so the commands can use the guide's namespaces unchanged.
 """
 import contextlib
 import os
@@ -37,13 +37,14 @@ health = { path = "/healthz" }
 
 
 class Operator:
-    """Has outrider's sources, and a running Deployment without sidecars."""
+    """An operator who has outrider's sources and a running Deployment without sidecars."""
 
     def __init__(self, cluster, folder, helm):
         self.cluster, self.folder, self.helm = cluster, folder, helm
         self.shop, self.quorum = Namespace(cluster, "default"), Namespace(cluster, "outrider")
         shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
-        # Without a pause, the original pods lose requests in any rolling update, before a sidecar can help.
+        # Without a preStop sleep, the original pods would lose requests in any rolling update, before a
+        # sidecar can help.
         workload, service = yaml.safe_load_all(DEPLOYMENT.read_text())
         (application,) = workload["spec"]["template"]["spec"]["containers"]
         application["lifecycle"] = {"preStop": {"sleep": {"seconds": 10}}}
@@ -80,13 +81,14 @@ class Operator:
         fetch_file, forward_port, apply = recipe.commands
         self.run(fetch_file)
         file.write_text(file.read_text().replace("[[route]]", recipe.blocks[0] + "[[route]]", 1))
-        # A person waits for the first line of `kubectl port-forward`.
+        # Wait for the first line from `kubectl port-forward`, as a person would.
         output = self.run(forward_port.replace("&", ">forwarding &"),
                           "until [ -s forwarding ]; do kill -0 $!; sleep 1; done", apply)
         assert "2 sidecars serve version 1" in output
 
     def kill_quorum(self):
-        # No replacement can be scheduled, and the running nodes get no time to say goodbye.
+        # Simulate a total outage: replacements cannot be scheduled, and the running nodes get no time to shut
+        # down gracefully.
         self.cluster.patch(self.quorum.path("statefulsets", "outrider-control"),
                            {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None},
                                      "template": {"spec": {"nodeSelector": {"machine": "none"}}}}})

@@ -10,7 +10,8 @@ from harness.sidecar import namespace_or_skip
 
 @pytest.fixture(scope="module")
 def backend(request):
-    """The members vote, unless the test chooses other backends with `on_backends`."""
+    """Returns the backend. By default the members vote, and a test can choose other backends with
+    `on_backends`."""
     return getattr(request, "param", MEMBERS)
 
 
@@ -26,7 +27,7 @@ def network():
     """Runs the test in a network namespace in which blocked() works."""
     namespace = namespace_or_skip()
     with contextlib.closing(namespace), namespace.entered():
-        # Rules must come before the table of local addresses.
+        # Move the lookup of local addresses to a lower priority, so that the rules of blocked() apply first.
         if (added := rule("add", "pref", 100, "lookup", "local")).returncode != 0:
             pytest.skip(f"this kernel has no routing rules: {added.stderr}")
         assert rule("del", "pref", 0).returncode == 0

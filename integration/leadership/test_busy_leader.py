@@ -16,7 +16,7 @@ from harness.sidecar import route, wait_until
 
 pytestmark = pytest.mark.slow
 
-# This exceeds both an urgent handover and the groups' `hold`.
+# These seconds are longer than both an urgent handover and the groups' `hold`.
 LONG = 4
 
 # The program has one thread, and a POST lasts until the file `go` exists.
@@ -56,7 +56,8 @@ however_checks_fail = pytest.mark.parametrize("fail", [hang, say_503])
 
 @contextlib.contextmanager
 def hanging_leader(fields, drain_timeout="5m", idempotency=None, fail=hang, **keys):
-    """Yields a leader that hands over, a follower, and the client of a request that hangs at that leader."""
+    """Yields a leader that is handing over, a follower, and a client whose request is hanging at that
+    leader."""
     with Redis() as redis:
         group = BusyGroup(redis, drain_timeout=drain_timeout)
         guarded = {"cluster": "app", "leader_guard": "ledger"}
@@ -139,7 +140,8 @@ def test_writes_without_keys_are_awaited_while_they_keep_finishing(fail):
 
 @contextlib.contextmanager
 def stalled_group(quorum=None, fail=hang):
-    """Yields the members, with the leader first, and a write in flight. All services are paused."""
+    """Yields the members, with the leader first, and the client of a write in flight. `fail` has been applied
+    to every member's service."""
     with BusyGroup(quorum=quorum, drain_timeout="2s", health=DEFAULT_CHECK) as group:
         leader, *others = settle(group)
         with begin(others[0], "/gated", body=b"payment") as client:

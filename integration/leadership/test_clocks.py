@@ -1,5 +1,8 @@
-"""Clocks that are wrong under real nodes (faulty_clock.py): the wall clock decides nothing, the monotonic one
-only how long things take. Under load: python3 -m soak.quorum_view --faults clock."""
+"""Tests real nodes with wrong clocks (faulty_clock.py). The wall clock must not affect any
+decision, and the monotonic clock affects only how long things take.
+
+To test this under load, run `python3 -m soak.quorum_view --faults clock`.
+"""
 import os
 import subprocess
 import sys
@@ -20,7 +23,7 @@ DAY = 86_400
 
 
 def read_with(faulty, code):
-    """What a program under this clock says."""
+    """Runs Python code under the faulty clock, and returns the number that it prints."""
     environment = {**os.environ, **faulty.preloaded()}
     return float(subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True,
                                 check=True).stdout)
@@ -96,8 +99,8 @@ def test_a_wall_clock_that_is_hours_ahead_ends_no_session(quorum):
 
 
 def test_clock_correction_does_not_let_a_key_execute_twice(tmp_path):
-    """It was two days behind when the store was opened; a record with its time would be over after a
-    restart."""
+    """The wall clock is two days behind when the store is opened. A record stamped with that time would count
+    as expired after a restart."""
     faulty = FaultyClock(tmp_path)
     faulty.set_wall(-2 * DAY)
     environment = faulty.preloaded()
@@ -131,7 +134,7 @@ def test_at_attempt_end_a_cut_webhook_frees_its_key_and_an_accepted_one_keeps_it
 
 
 def test_a_lease_lasts_as_long_as_the_leader_counts():
-    """That the library reaches what counts time, and what it does to a lease when that is wrong."""
+    """Checks that the faulty clock affects the node's timers: a fast clock shortens a lease."""
     node = Node("core-0", free_port(), free_port(), {})
     node.give_faulty_clock()
     node.clock.set_rate(2.0)

@@ -1,4 +1,4 @@
-"""`outrider demo` as its visitor meets it. The stage `tour` of .ci/run plays all scenarios with --exit."""
+"""Tests `outrider demo` as a user runs it. The `tour` stage of .ci/run plays all scenarios with --exit."""
 import contextlib
 import json
 import os

@@ -1,4 +1,5 @@
-"""`outrider exec` and its program's processes. The sidecar is a fake; see also test_exec_group.py."""
+"""Tests how `outrider exec` manages its program's processes. The sidecar is a fake; see also
+test_exec_group.py."""
 import contextlib
 import filecmp
 import json
@@ -21,7 +22,8 @@ from harness.leadership.wrapped import Wrapper, is_alive
 from harness.sidecar import run, wait_until
 from harness.upstream import ScriptedUpstream
 
-# A shell, its child, and a daemon whose name looks like the rest of a line in /proc/PID/stat.
+# This script starts a shell, its child, and a daemon. The daemon's name imitates the rest of a line
+# in /proc/PID/stat.
 FAMILY = f"""
 ln -sf {shutil.which("sleep")} ') S 1 1 1'
 (setsid sh -c 'echo $$ >daemon; exec "./) S 1 1 1" 600' &)
@@ -33,7 +35,8 @@ STUBBORN_FAMILY = "trap '' TERM" + FAMILY
 
 
 class FakeSidecar(ScriptedUpstream):
-    """Gives the same order until the test changes it. Like a real sidecar, it stops a wrapper that leaves."""
+    """Sends the wrapper the same instruction until the test changes it. Like a real sidecar, it tells a
+    wrapper that is shutting down to stop its program."""
 
     def __init__(self):
         self.action, self.token, self.lease = "run", 7, 20.0
@@ -98,7 +101,7 @@ def wait_until_gone(pids):
 
 @contextlib.contextmanager
 def ending(wrapper):
-    """For a wrapper that the test ends."""
+    """Starts a wrapper that the test itself stops, and cleans up after it."""
     try:
         yield wrapper.start()
     finally:
@@ -241,7 +244,7 @@ def test_the_program_is_dead_before_its_lease_ends(sidecar, fault):
             wrapper.wait_for_log("its lease was not renewed")
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid_of(wrapper, "supervisor"), signal.SIGSTOP)
-        # The clock is read first, so a test that is slow to look does not fail.
+        # Read the clock before checking the processes, so that a delay in the test cannot make it fail.
         wait_until(lambda: clock.now() > sidecar.lease_ends or not any(map(is_alive, family)))
         assert not any(map(is_alive, family))
         wrapper.signal(signal.SIGCONT)
@@ -308,7 +311,7 @@ def test_the_kernel_kills_the_process_group_when_wrapper_and_supervisor_die_toge
         os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
         wrapper.kill()
         wait_until_gone(group)
-        os.kill(daemon, signal.SIGKILL)  # docs/recipes/exec.md names this gap
+        os.kill(daemon, signal.SIGKILL)  # docs/recipes/exec.md documents this limitation
 
 
 @pytest.mark.parametrize("at_sigterm, code", [("exit 0", 0), ("exit 143", 0), ("exit 5", 5)])
@@ -333,7 +336,7 @@ def test_other_signals_go_to_the_first_process_only(sidecar):
                prefix=["env", "--default-signal"]) as wrapper:
         child = pid_of(wrapper, "child")
         for count, name in enumerate(names, 1):
-            wrapper.signal(signal.SIGUSR1)  # would end the shell
+            wrapper.signal(signal.SIGUSR1)  # if forwarded, this would kill the shell
             wrapper.signal(signal.Signals["SIG" + name])
             wait_until(lambda: wrapper.words("signals") == names[:count], what=name)
         assert is_alive(child)
@@ -372,7 +375,7 @@ def test_with_pid_1_it_reaps_every_child_and_handles_sigterm(sidecar):
         wait_until(lambda: not os.path.exists(f"/proc/{init}/root/proc/{stranger}"), what="the zombie's end")
         os.kill(init, signal.SIGTERM)
         assert wrapper.wait() == 0
-    # LeakSanitizer needs the right /proc, too.
+    # Turn off LeakSanitizer, which also needs the /proc of its own PID namespace.
     foreign = subprocess.run(["env", "ASAN_OPTIONS=detect_leaks=0", "unshare", "--user", "--pid", "--fork",
                               PROGRAM, "exec", "--group", "app", "true"], capture_output=True, text=True)
     assert foreign.returncode == 1 and "mount /proc" in foreign.stderr
@@ -431,7 +434,7 @@ def test_the_program_of_a_background_job_does_not_read_the_terminal(sidecar, tmp
 
 def test_without_a_sidecar_it_says_so_once_and_waits():
     with Wrapper(f"127.0.0.1:{free_port()}", ["true"]) as wrapper:
-        clock.sleep(0.3)  # several reports fail
+        clock.sleep(0.3)  # long enough for several reports to fail
         wrapper.wait_for_log("waiting for the sidecar at 127.0.0.1:")
         assert wrapper.log().count("waiting for the sidecar at 127.0.0.1:") == 1 and wrapper.alive()
 

@@ -1,4 +1,5 @@
-"""Three sidecars and three wrappers together, with the members' votes and with a control plane."""
+"""Runs three sidecars with three wrappers. The leader is elected either by the members or through a control
+plane."""
 import concurrent.futures
 import json
 import signal
@@ -63,7 +64,7 @@ def test_crashes_and_freezes_never_leave_two_programs(quorum):
         replace(lambda one: (one.kill(), one.start()), lambda _: None)
         replace(lambda one: (one.wrapper.kill(), one.wrapper.start()), lambda _: None)
         for member in group.members:
-            member.wrapper.kill()  # the program would not stop cleanly
+            member.wrapper.kill()  # SIGKILL, because the program would not stop cleanly
 
 
 def wait_for_readiness(member, text):

@@ -1,6 +1,6 @@
 """Unchanged json-server and Node-RED under `outrider exec`: handovers, kills and freezes of sidecars.
 
-OUTRIDER_CHANGES sets the number of changes for each program (100).
+OUTRIDER_CHANGES sets the number of leader changes for each program, 100 by default.
 """
 import collections
 import concurrent.futures
@@ -29,7 +29,7 @@ NUMBERS = itertools.count()
 
 def json_server(port, shared):
     modules = node_environment("json-server", "nightly")["NODE_PATH"]
-    # It responds before it has saved, and a large file makes that gap long enough to lose a write.
+    # json-server responds before it has saved. A large file makes that gap long enough to lose a write.
     (shared / "db.json").write_text(json.dumps({"notes": [], "padding": ["x" * 1_000_000]}))
     return ["node", f"{modules}/json-server/lib/cli/bin.js", "--quiet", "--host", "127.0.0.1", "--port", port,
             shared / "db.json"]

@@ -1,5 +1,5 @@
-"""The fencing statements of docs/recipes/fencing.md on a real PostgreSQL, and a secret that changes
-in a rolling update."""
+"""Tests the fencing statements of docs/recipes/fencing.md on a real PostgreSQL, and changing the
+secret in a rolling update."""
 import concurrent.futures
 import contextlib
 import json

@@ -1,5 +1,5 @@
-"""Another service can write to the control plane, but does not have the group's secret. No member trusts its
-records."""
+"""Another service can write to the control plane, but does not have the group's secret. Members must ignore
+the records that it forges."""
 import json
 
 import pytest

@@ -1,4 +1,5 @@
-"""A change of leader costs no request: what a handover waits for, and what waits for a handover."""
+"""A change of leader must not fail any request. These tests cover what a handover waits for, and which
+requests wait for a handover."""
 import contextlib
 import os
 import signal
@@ -21,11 +22,13 @@ HOLD = 3
 
 @pytest.fixture(scope="module")
 def shared_group():
-    # No test waits as long as this drain.timeout, so a handover that waits for the wrong thing fails it.
+    # drain.timeout is longer than any test waits, so a handover that waits for the wrong thing fails the
+    # test.
     with Redis() as redis:
         one = BusyGroup(redis, drain_timeout="5m", hold=f"{HOLD}s")
         for sidecar in one.sidecars:
-            # A huge body stalls the ledgers, and a failed health check would make a handover urgent.
+            # Relax the health checks. A huge body stalls the ledgers, and a failed check would make a
+            # handover urgent.
             sidecar.body = sidecar.body.replace('"200ms"', '"1s"')
         with one:
             yield one
@@ -54,7 +57,7 @@ def key():
 
 
 def start_transfer(keep, leader, query=""):
-    """The response may come only when the handover is over, so this does not wait for it."""
+    """Requests a transfer without waiting for the response, which may come only when the handover is over."""
     client = keep(RawClient(leader.admin_port))
     client.send(request_bytes("/leader/ledger/transfer" + query, "localhost", [("Outrider-Admin", "1")],
                               "POST", b""))
@@ -75,7 +78,7 @@ def test_a_planned_handover_waits_for_a_request_and_stops_the_hold_of_the_others
     began = clock.now()
     bodies = [os.urandom(16) for _ in range(20)]
     held = [keep(begin(sidecar, "/held", body=body)) for sidecar, body in zip([old, follower] * 10, bodies)]
-    clock.sleep(HOLD + 1)  # what is tested: the hand-over takes longer than hold
+    clock.sleep(HOLD + 1)  # make the handover take longer than `hold`
     assert old.json("/leader/ledger")["state"] == "releasing"
     old.ledger.gate.set()
     assert slow.response().body == digest(slow_body)
@@ -96,7 +99,7 @@ def test_a_handover_also_waits_for_a_request_that_a_member_forwarded_to_itself(g
     old.ledger.gate.set()
     wait_until(lambda: successor.ledger.has("/gated"))
     start_transfer(keep, group.roles()[0])
-    clock.sleep(HOLD + 1.5)  # what is tested: the sidecar knows no leader for longer than hold
+    clock.sleep(HOLD + 1.5)  # leave the sidecar without a leader for longer than `hold`
     successor.ledger.gate.set()
     assert slow.response().status == 200
 
@@ -158,7 +161,7 @@ def test_a_handover_does_not_wait_for_a_keyed_body_that_has_not_left(group, keep
         body = os.urandom(size)
         uploads.append((keep(RawClient(sidecar.port)), body))
         uploads[-1][0].send(request_bytes(method="POST", body=body, fields=key())[:-10])
-    clock.sleep(HOLD + 0.5)  # what is tested: hold does not count from the request's head
+    clock.sleep(HOLD + 0.5)  # `hold` must not count from the arrival of the request headers
     start_transfer(keep, old)
     group.leader(besides=(old,))
     for client, body in uploads:
@@ -270,7 +273,7 @@ def test_a_drain_waits_for_the_write_of_a_service_that_is_stopping(keep):
         assert old.admin("/drain?inbound=1", "POST").status == 200
         old.ledger.healthy = False
         old.wait_for_log("is unhealthy")
-        clock.sleep(1.5)  # what is tested: an urgent hand-over waits only a second
+        clock.sleep(1.5)  # longer than the one second that an urgent handover would wait
         old.ledger.gate.set()
         assert slow.response().status == 200
 

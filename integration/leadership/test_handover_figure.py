@@ -1,6 +1,7 @@
-"""Orderly changes with default settings, under keyed POSTs of 2 s, bodies of 1 MB and event streams.
+"""Measures planned leader changes with default settings. The load has POSTs with idempotency keys that take 2
+s, 1 MB bodies and event streams.
 
-OUTRIDER_CHANGES sets their number. `pytest -s` prints the figure.
+OUTRIDER_CHANGES sets the number of changes. `pytest -s` prints the result.
 """
 import collections
 import concurrent.futures
@@ -21,12 +22,13 @@ from harness.sidecar import wait_until
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CHANGES = int(os.environ.get("OUTRIDER_CHANGES", "20"))
-# Every so many changes are a restart of the leader, and the others are transfers.
+# One in this many leader changes is a restart of the leader. The others are transfers.
 RESTART_EVERY = 5
 
 
 class Clients:
-    """Sends each request once, through the sidecars in turn. Like a load balancer, it avoids `draining`."""
+    """Sends each request once, through the sidecars in turn. Like a load balancer, it skips the sidecar in
+    `draining`."""
 
     def __init__(self, group):
         self.group, self.draining, self.stopping = group, None, threading.Event()

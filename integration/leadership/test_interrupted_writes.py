@@ -1,4 +1,4 @@
-"""Responses to writes that a frozen leader or a handover interrupts."""
+"""Tests the responses to writes that are interrupted by a frozen leader or a handover."""
 import signal
 
 import pytest

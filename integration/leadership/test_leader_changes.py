@@ -41,15 +41,15 @@ def test_every_member_takes_writes_and_one_service_gets_them(group):
 def test_planned_handover_loses_no_request(group):
     with Writers(group) as writers:
         for _ in range(3):
-            # A member backs off for a second after its transfer, and so does one that an earlier test made
-            # unhealthy.
+            # Wait for a member that can take over. A member backs off for a second after a transfer, or after
+            # an earlier test has made it unhealthy.
             wait_until(lambda: any(sidecar.json("/leader/ledger")["state"] == "following"
                                    for sidecar in group.sidecars))
             old = group.leader()
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
             new = group.leader(besides=(old,))
             count = len(new.ledger.writes)
-            # Else the pauses of several changes would count as one.
+            # Wait for a few writes. Otherwise, the gaps of consecutive leader changes would merge into one.
             wait_until(lambda: len(new.ledger.writes) > count + 3)
     assert not writers.refused(), "requests failed during a handover"
     assert writers.longest_gap() < 1.5
@@ -83,8 +83,9 @@ def test_a_dead_leader_is_replaced(quorum):
 @on_each_backend
 @pytest.mark.slow
 def test_a_response_of_the_former_leader_is_read_to_its_end(quorum):
-    """Its client is slow: the leader is done with it, and hands over, while most of it is on the way."""
-    size = 130_000  # fits into the buffers between the two sidecars, but not into those before the client
+    """The client reads slowly. The leader finishes sending and hands over while most of the response is still
+    in transit."""
+    size = 130_000  # fits into the buffers between the two sidecars, but not into those toward the client
     with Group(quorum=quorum) as group:
         old = group.leader()
         old.ledger.large = b"x" * size

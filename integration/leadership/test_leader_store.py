@@ -1,4 +1,4 @@
-"""A leader that has lost its store of keys gives way, but only to a member whose store works."""
+"""A leader that has lost its key store steps down, but only for a member whose store works."""
 import contextlib
 import sys
 
@@ -16,7 +16,7 @@ from harness.sidecar import route, wait_until
 
 pytestmark = pytest.mark.slow
 
-# A leader has noticed the loss of its store by then.
+# After this many seconds, a leader has noticed the loss of its store.
 OUTAGE = 10
 
 # A store counts as working once its probes have passed for this long.
@@ -74,7 +74,7 @@ def test_leadership_goes_to_the_only_member_with_a_store(quorum, store):
         assert [append_with_key(sidecar) for sidecar in group.sidecars] == [200] * 3
         assert "has lost access to its key store" in leader.log(None)
 
-        # No election waits for a member with a store.
+        # An election does not wait for a member whose store works.
         good.kill()
         group.leader(besides=[good])
 
@@ -136,6 +136,7 @@ def test_partitions_leave_a_member_without_a_store_and_return(quorum):
         healed = clock.now()
         member.link.heal()
         wait_until(lambda: led_by(member), DEADLINE, "the first partition", 0.1)
-        # If one passed probe were enough, the partitions would circle with a store that comes and goes.
+        # If one successful probe were enough, a flapping store would keep moving the partitions between
+        # members.
         assert clock.now() - healed >= PROOF
         wait_until(lambda: len(led_by(member)) == 2, DEADLINE, "the return", 0.1)

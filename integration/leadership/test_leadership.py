@@ -86,7 +86,7 @@ def test_a_tunnel_to_a_frozen_leader_is_closed():
 
 @pytest.mark.needs("namespaces")
 def test_a_leader_that_hears_no_peer_is_replaced():
-    """The others hear it all the while."""
+    """The other members still receive the leader's messages."""
     namespace = namespace_or_skip()
     with namespace.entered(), Group(prefix=namespace.prefix) as group:
         old = group.leader()

@@ -23,7 +23,7 @@ def test_fast_changes_leave_a_former_leader_a_second_for_its_last_responses(quor
         next(third for third in group.sidecars if third not in (first, second)).kill()
         with first.client() as client:
             client.send(b"POST /append HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
-            clock.sleep(0.5)  # what is tested: the next change follows in less than a second
+            clock.sleep(0.5)  # so that the next change follows in less than a second
             changed = clock.now()
             quorum.ok("/v3/kv/deleterange", key(f"{group.keys}leadership/ledger/leader"))
             wait_until(lambda: first.admin("/leader/ledger/transfer", "POST").status == 200,

@@ -16,7 +16,8 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, on_backends(ETCD, OUTRI
 
 @contextlib.contextmanager
 def relay(port, deaf):
-    """Yields a port that leads to `port`. While `deaf` is set, requests arrive and responses vanish."""
+    """Yields a port that relays to `port`. While `deaf` is set, requests get through but responses are
+    dropped."""
     class Passing(socketserver.BaseRequestHandler):
         def handle(self):
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as far:
@@ -39,7 +40,7 @@ def write_more(writers, count=1000):
 
 
 def test_a_leader_that_does_not_hear_the_control_plane_is_replaced(quorum):
-    """The control plane hears that leader's renewals all the while."""
+    """The control plane still receives that leader's renewals."""
     group = Group(quorum=quorum)
     with contextlib.ExitStack() as stack:
         for sidecar in group.sidecars:

@@ -1,5 +1,5 @@
-"""One leader for each partition of a group, with the leases of Debian's etcd-server and of outrider's control
-plane."""
+"""Each partition of a group has one leader. The leases are kept by Debian's etcd-server or by outrider's
+control plane."""
 import collections
 import signal
 
@@ -19,7 +19,8 @@ PARTITIONS = 16
 
 @on_backends(ETCD, OUTRIDER)
 def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
-    # No lease may end before the kill, even while a busy control plane takes a second for its many renewals.
+    # The lease is long, so that none expires before the kill, even if a busy control plane takes a second to
+    # process all renewals.
     with Group(quorum=quorum, lease=5, partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         seen = collections.defaultdict(set)
@@ -31,7 +32,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
         for sidecar in group.sidecars:
             for partition, token in sidecar.ledger.partitions:
                 seen[partition].add(token)
-        assert len(seen) > PARTITIONS / 2  # a partition may still move while members find their even share
+        # partitions may still be moving while the members even out their shares
+        assert len(seen) > PARTITIONS / 2
 
         leader = group.sidecars[0]
         part = sorted(led_by(leader))[0]
@@ -41,8 +43,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
         assert leader.admin(f"/leader/{part}/transfer", "POST").status == 404
         assert append(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
 
-        # One member ends in order, comes back, and is killed: the others' shares grow and shrink, and writes
-        # go on.
+        # One member shuts down gracefully, comes back, and is killed. The others take over and give back its
+        # partitions, and writes continue.
         with Writers(group) as writers:
             leader.signal(signal.SIGTERM)
             assert leader.wait() == 0
@@ -72,7 +74,7 @@ def test_requests_outlast_the_slow_handover_of_a_partition(quorum):
             wait_until(lambda: len(led_by(old)) == 1, what="the hand-over of the other partitions")
             body = bytes(1_000_000)
             with begin(next(one for one in group.sidecars if one is not old), "/", body=body) as held:
-                clock.sleep(3)  # what is tested: the hand-over takes longer than hold
+                clock.sleep(3)  # make the handover take longer than `hold`
                 old.ledger.gate.set()
                 assert (slow.response().status, held.response().body) == (200, digest(body))
         assert old.wait() == 0
@@ -102,7 +104,7 @@ def test_partitions_share_one_cluster_in_the_metrics():
                 + route("guarded", cluster="app", leader_guard="g")
                 + cluster("app", free_port(), health={"path": "/healthz"}))
         sidecar = Sidecar(body)
-        sidecar.ready = lambda: "serves with" in sidecar.log()  # no quorum, so /ready stays 503
+        sidecar.ready = lambda: "serves with" in sidecar.log()  # no control plane, so /ready stays 503
         with sidecar:
             lines = sidecar.admin("/metrics").body.decode().splitlines()
         return {line.rpartition(" ")[0] for line in lines if "@leader" in line}

@@ -1,4 +1,4 @@
-"""[leadership] as its users meet it: `outrider ctl leadership`, and the services of
+"""Tests [leadership] from a user's point of view: `outrider ctl leadership`, and the services of
 docs/recipes/fencing.md."""
 import pathlib
 import re
@@ -81,6 +81,6 @@ def test_documented_services_refuse_an_outdated_token(language, tmp_path):
 
 
 def write_past_the_guard(sidecar, token):
-    """As a request that its sidecar let through long ago."""
+    """Writes directly to the service, like a delayed request that its sidecar forwarded long ago."""
     return sidecar.get(method="POST", body=b"old", port=sidecar.app_port,
                        fields=[("Outrider-Fencing-Token", str(token))])

@@ -1,6 +1,5 @@
-"""`outrider ledger` by itself, over real sockets: its API, its misbehaviour on order, streams, keep-alive,
-its end.
-"""
+"""Tests `outrider ledger` by itself, over real sockets: its API, fault injection, streams, keep-alive and
+shutdown."""
 import concurrent.futures
 import contextlib
 import http.client
@@ -23,14 +22,14 @@ LINE = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-\n"
 
 
 class Ledger:
-    """A process on a port of the kernel's choice."""
+    """A ledger process on a port that the kernel chooses."""
 
     def __init__(self, *options):
         self.log_file = tempfile.TemporaryFile("w+b")
         self.child = subprocess.Popen([PROGRAM, "ledger", "--listen",
                                        "127.0.0.1:0", *options], stdin=subprocess.DEVNULL,
                                       stdout=subprocess.PIPE, stderr=self.log_file, process_group=0)
-        line = self.child.stdout.readline().decode()  # the end of the process ends the line too
+        line = self.child.stdout.readline().decode()  # also returns if the process exits
         match = re.fullmatch(r"listening on http://127\.0\.0\.1:(\d+)\n", line)
         assert match, f"started with {line!r}, log: {self.log()}"
         self.port = int(match[1])
@@ -46,7 +45,7 @@ class Ledger:
         return socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE)
 
     def call(self, method, path, body=None, **headers):
-        """(status, headers, JSON) on a connection of its own."""
+        """Sends a request on a new connection, and returns (status, headers, JSON)."""
         with self.connect() as connection:
             return ask(connection, method, path, body, **headers)
 
@@ -62,7 +61,7 @@ class Ledger:
         return self.call("GET", f"/accounts/{account}")[2]["balance"]
 
     def stop(self):
-        """SIGTERM, a bounded wait, exit 0, nothing from a sanitizer."""
+        """Sends SIGTERM, and requires a timely exit with code 0 and no sanitizer report."""
         if self.child.poll() is None:
             self.child.send_signal(signal.SIGTERM)
         self.finish()
@@ -102,7 +101,8 @@ def read_to_end(sock):
 
 
 def responses(received):
-    """Status codes of responses that carry Content-Length, in order; whatever is no whole response fails."""
+    """Returns the status codes of a sequence of responses with Content-Length. Fails on an incomplete
+    response."""
     out = []
     while received:
         head, end, received = received.partition(b"\r\n\r\n")
@@ -207,7 +207,8 @@ def test_a_chunked_body_over_the_limit_is_413(ledger):
         connection.putrequest("POST", "/echo")
         connection.putheader("Transfer-Encoding", "chunked")
         connection.endheaders()
-        with contextlib.suppress(ConnectionError):  # it responds and closes while we still send
+        # the ledger responds and closes while the client is still sending
+        with contextlib.suppress(ConnectionError):
             for _ in range(33):
                 connection.send(b"8000\r\n" + b"x" * 0x8000 + b"\r\n")
         assert connection.getresponse().status == 413
@@ -259,7 +260,7 @@ def test_slow_reader_buffers_at_most_one_turn_of_output(ledger):
         for _ in range(20):
             assert ledger.call("GET", "/healthz")[0] == 200
         assert resident_kib(ledger) - before < 8 * 1024
-    # The client that left must not have hurt anyone.
+    # The ledger must still work after the client has disconnected.
     assert ledger.call("GET", "/bytes/100")[2] == pattern(100)
 
 
@@ -310,8 +311,8 @@ def test_a_half_closed_client_gets_the_responses_it_waits_for(ledger):
 
 
 @pytest.mark.parametrize("requests, statuses", [
-    (POST + HEALTH, [201, 200]),  # whole in the server's buffers before the end is seen
-    (POST + HEALTH + HEALTH, [201, 200, 200]),  # the second response comes at once when the first is out
+    (POST + HEALTH, [201, 200]),  # both are fully buffered before the server sees the FIN
+    (POST + HEALTH + HEALTH, [201, 200, 200]),  # the second response is ready as soon as the first is sent
     (HEALTH.replace(b"healthz", b"accounts") * 40, [200] * 40),  # more than the pipelining limit
 ])
 def test_a_half_closed_client_gets_all_responses_of_a_mixed_pipeline(ledger, requests, statuses):
@@ -330,7 +331,7 @@ def test_a_client_that_asks_without_reading_is_not_given_unbounded_memory(ledger
     requests = b"GET /accounts?limit=1000 HTTP/1.1\r\nHost: h\r\n\r\n" * 2000
     with ledger.raw() as sock:
         sock.settimeout(0.5)
-        with contextlib.suppress(TimeoutError):  # that the server stops reading is what should happen
+        with contextlib.suppress(TimeoutError):  # the server is expected to stop reading
             for _ in range(100):
                 sock.sendall(requests)
         assert resident_kib(ledger) - before < 8 * 1024
@@ -352,7 +353,7 @@ def test_a_malformed_request_gets_a_400_problem(ledger):
     assert b"application/problem+json" in received
 
 
-# ---- misbehaviour on order ---------------------------------------------------------------------------------
+# ---- fault injection ---------------------------------------------------------------------------------------
 
 
 def test_latency_is_between_effect_and_response_and_spares_management(ledger):
@@ -365,8 +366,7 @@ def test_latency_is_between_effect_and_response_and_spares_management(ledger):
         sock.settimeout(0.2)
         with pytest.raises(TimeoutError):
             sock.recv(1)
-    # The client went away without its response, but the money has moved: that is what makes repeating it
-    # unsafe.
+    # The client left without its response, but the money has moved. This is why a retry is unsafe.
     ledger.control(latency_ms=0)
     assert ledger.call("GET", f"/transfers/{before + 1}")[2]["amount"] == 1
 
@@ -419,7 +419,7 @@ def test_unhealthy_is_503_at_healthz_only(ledger):
     assert ledger.call("GET", "/accounts")[0] == 200
 
 
-# ---- start and end -----------------------------------------------------------------------------------------
+# ---- startup and shutdown ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -451,9 +451,9 @@ def test_the_second_signal_and_the_drain_timeout_end_what_hangs():
             sock.settimeout(DEADLINE)
             for _ in range(signals):
                 ledger.child.send_signal(signal.SIGTERM)
-                clock.sleep(0.1)  # two of the same signal at once are one
+                clock.sleep(0.1)  # the kernel would merge two identical pending signals
             assert read_to_end(sock) == b""
-        assert ledger.finish() == ""  # quiet
+        assert ledger.finish() == ""  # nothing was logged
 
 
 def test_invalid_options_are_reported():

@@ -10,7 +10,7 @@ from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
 from harness.leadership.ledger_group import LEASE, Group, Writers
 from harness.sidecar import wait_until
 
-# `scripts/soak leader` takes more steps.
+# `scripts/soak leader` runs more steps.
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 
@@ -27,7 +27,7 @@ def test_whatever_happens_there_is_one_writer_at_a_time(quorum):
 
         def stop(sidecar):
             group.freeze(sidecar)
-            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
+            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # the length of the pause
             sidecar.signal(signal.SIGCONT)
 
         def restart(sidecar):
@@ -50,7 +50,7 @@ def test_whatever_happens_there_is_one_writer_at_a_time(quorum):
             index = (group.quorum.leader()
                      if draw.random() < 0.5 else draw.randrange(len(group.quorum.members)))
             group.quorum.kill(index)
-            clock.sleep(draw.uniform(0, LEASE))  # what is tested: it is away for so long
+            clock.sleep(draw.uniform(0, LEASE))  # the length of the outage
             group.quorum.restart(index)
 
         events = [kill, stop, restart, transfer, sicken, reload]

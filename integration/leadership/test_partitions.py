@@ -1,5 +1,8 @@
-"""Partitions between three real nodes, also in one direction, through relays (peer_relay.py). Under load:
-python3 -m soak.quorum_view --faults partition."""
+"""Tests network partitions between three real nodes, including one-way partitions, using the relays
+of peer_relay.py.
+
+To test this under load, run `python3 -m soak.quorum_view --faults partition`.
+"""
 import pytest
 
 from harness import clock
@@ -37,7 +40,7 @@ def led_by_another(leader, others):
 
 
 def try_put(node, key, value, timeout=1):
-    """Whether it was acknowledged; the outcome is open when not."""
+    """Returns whether the put was acknowledged. If it was not, its outcome is unknown."""
     try:
         node.call("/kv/put", {"key": key, "value": value}, timeout=timeout)
         return True
@@ -55,14 +58,14 @@ def test_a_leader_that_is_cut_off_is_replaced(quorum, how):
     led_by_another(leader, others)
     others[0].put("side", f"new {how}")
     assert others[1].range("side") == {"side": f"new {how}"}
-    # It serves no linearizable read from what it has: none at all, or, when it hears the new leader, the new
-    # value.
+    # The old leader must not serve a stale linearizable read. The read either fails or, if the node can hear
+    # the new leader, returns the new value.
     try:
         response = leader.call("/kv/range", {"key": "c2lkZQ=="}, timeout=1)
         assert response["kvs"][0]["value"] != "b2xk"
     except (OSError, Refused):
         pass
-    # A leader without a majority resigns, and does not go on taking writes.
+    # A leader without a majority steps down, and stops accepting writes.
     wait_until(lambda: leader.metric("outrider_control_leader") == 0, 30, "it to lead no more")
     quorum.relay.heal()
     wait_until(lambda: leader.range("side", serializable=True) == {"side": f"new {how}"}, 30, "it to follow")
@@ -72,8 +75,8 @@ def test_a_leader_that_is_cut_off_is_replaced(quorum, how):
 
 @pytest.mark.parametrize("both", [False, True])
 def test_a_leader_that_one_follower_does_not_hear_goes_on(quorum, both):
-    """The other two are a majority. The follower that hears nothing must not keep them from working, however
-    often it asks for votes."""
+    """The other two nodes form a majority. The follower that is cut off must not disrupt them, however often
+    it asks for votes."""
     leader = quorum.leader()
     cut_off, other = quorum.followers()
     cut(quorum, (leader, cut_off), *([(cut_off, leader)] if both else []))
@@ -92,8 +95,10 @@ def test_when_all_nodes_are_isolated_no_write_is_acknowledged(quorum):
     wait_until(lambda: all(node.metric("outrider_control_leader") == 0 for node in quorum.nodes), 30,
                "no leader")
     terms = [node.metric("outrider_control_term") for node in quorum.nodes]
-    assert not any(try_put(node, "YWxvbmU=", "eA==") for node in quorum.nodes)  # ten election timeouts
-    # Isolated candidates do not raise their terms (pre-vote), but for one that had its majority just before.
+    # these attempts take ten election timeouts
+    assert not any(try_put(node, "YWxvbmU=", "eA==") for node in quorum.nodes)
+    # Pre-vote keeps isolated candidates from raising their terms. A node that won a pre-vote just before the
+    # partition may raise its term once.
     for node, term in zip(quorum.nodes, terms):
         assert node.metric("outrider_control_term") <= term + 1
     quorum.relay.heal()
@@ -103,8 +108,8 @@ def test_when_all_nodes_are_isolated_no_write_is_acknowledged(quorum):
 
 
 def test_a_follower_reads_though_every_response_takes_longer_than_an_election_timeout(quorum):
-    """The election timeout is 300 ms (quorum.py). A read crosses the network four times: the follower's
-    request, the leader's round trip, and the response. Heartbeats still arrive at the usual rate."""
+    """The election timeout is 300 ms. A read crosses the network four times: the follower's request, the
+    leader's round trip, and the response. Heartbeats still arrive at the usual rate."""
     follower = quorum.followers()[0]
     quorum.leader().put("far", "away")
     quorum.relay.delay(110)

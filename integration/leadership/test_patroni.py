@@ -1,5 +1,5 @@
-"""PostgreSQL under Debian's Patroni, which keeps its leader's lease in the control plane: both leaders are
-killed at once, and no row that was acknowledged is lost."""
+"""Runs PostgreSQL under Debian's Patroni, which keeps its leader's lease in the control plane. The PostgreSQL
+primary and the control plane's leader are killed at the same time, and no acknowledged row may be lost."""
 import glob
 import json
 import os
@@ -17,7 +17,7 @@ from harness.clock import DEADLINE
 from harness.control.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import wait_until
 
-FAILOVER = 60.0  # Patroni's lease lasts for 20 s: less is not allowed
+FAILOVER = 60.0  # Patroni's lease lasts 20 s, which is its minimum
 BIN = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
 MISSING = ("" if shutil.which("patroni") and BIN
            else "Debian's patroni and postgresql are not installed (scripts/setup ci)")
@@ -52,7 +52,7 @@ class Member(Process):
                                           "shared_buffers": "16MB"}},
         }
         self.config = self.directory / "patroni.yml"
-        self.config.write_text(json.dumps(config))  # which is YAML, too
+        self.config.write_text(json.dumps(config))  # JSON is valid YAML
         if os.getuid() == 0:
             shutil.chown(self.directory, "postgres", "postgres")
 
@@ -65,7 +65,8 @@ class Member(Process):
         return bool(self.ask("/patroni"))
 
     def ask(self, path):
-        """Its response, whatever the status says; None when there is none."""
+        """Returns the JSON body of Patroni's response, regardless of its status, or None if there is no
+        response."""
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.api_port}{path}",
                                         timeout=DEADLINE) as response:
@@ -76,7 +77,8 @@ class Member(Process):
             return None
 
     def kill(self):
-        """With its PostgreSQL, which has a session of its own; its children end when they miss it."""
+        """Kills Patroni and its PostgreSQL, which runs in a separate session. PostgreSQL's children exit once
+        they notice."""
         super().kill()
         pid = self.data / "postmaster.pid"
         if pid.exists():
@@ -87,7 +89,7 @@ class Member(Process):
 
 
 def roles(members):
-    """Name -> role, as a living member sees the cluster."""
+    """Maps each name to its role, as a running member sees the cluster."""
     for member in members:
         observed = member.ask("/cluster") if member.alive() else None
         if observed:
@@ -97,8 +99,7 @@ def roles(members):
 
 
 class Writer(threading.Thread):
-    """Inserts one number after the other at the current primary, and remembers those that were
-    acknowledged."""
+    """Inserts consecutive numbers at the current primary, and records those that were acknowledged."""
 
     def __init__(self, members):
         super().__init__(daemon=True)
@@ -163,7 +164,7 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed(access):
         assert [name for name, role in roles(members).items() if role == "leader"] == [
             name for name, role in before.items() if role == "leader"]
 
-        # Both at once.
+        # Now kill both the control plane's leader and PostgreSQL's primary.
         primary = next(member for member in members if roles(members).get(member.member_name) == "leader")
         quorum.leader().kill()
         primary.kill()

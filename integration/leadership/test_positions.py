@@ -1,6 +1,6 @@
 """Services report positions, so the most advanced member leads.
 
-Reads stay at the leader, and regular health checks are rare. Neither may matter.
+This must work even though, in these tests, reads stay at the leader and regular health checks are rare.
 """
 import signal
 
@@ -43,14 +43,14 @@ def test_planned_handover_needs_a_member_with_the_last_write(group):
     assert not writers.refused()
     assert set(writers.acknowledged()) <= {body for _, body in leader.ledger.log}
 
-    # The sidecar sees no response to a write that it has aborted.
+    # Simulate a write that the sidecar aborted, and whose response it therefore never saw.
     good, = set(group.sidecars) - {leader, stale}
     good.ledger.cut = True
     leader.ledger.append(token, b"aborted")
     result = ctl(leader, "transfer", "ledger")
     assert result.returncode == 1 and leader.ledger.position() in result.stderr
 
-    # A drain waits, too.
+    # A drain also waits for a successor to catch up.
     leader.signal(signal.SIGTERM)
     good.ledger.log = leader.ledger.log
     assert group.leader(besides=(leader,)) is good
@@ -65,25 +65,25 @@ def test_the_most_advanced_member_follows_a_leader_that_is_gone(quorum, how):
         write_without(leader, worse)
         write_without(leader, better)
         if how == signal.SIGKILL:
-            clock.sleep(1.5)  # what is tested: the followers have polled the last position
+            clock.sleep(1.5)  # let the followers poll the last position
         leader.signal(how)
         leader.wait()
         assert group.leader(besides=(leader,)) is better
         gap = alert(better, "writes may be lost")["what"]
         assert better.ledger.position() in gap and leader.ledger.position() in gap
-        worse.ledger.log = better.ledger.log  # shortens the last drain
+        worse.ledger.log = better.ledger.log  # catching up makes the final drain shorter
 
 
 def test_stale_members_lead_only_by_force(group):
     leader, worse, better = settle(group)
     write_without(leader, worse)
     write_without(leader, better)
-    clock.sleep(2.5 * STALENESS)  # what is tested: the write is older than max_staleness
+    clock.sleep(2.5 * STALENESS)  # make the write older than max_staleness
     leader.kill()
     command = f"transfer ledger --to {better.member} --force"
     assert command in alert(worse, "all members are more than max_staleness behind")["action"]
 
-    # A sidecar that has forgotten learns from the other one.
+    # A restarted sidecar has forgotten the last position, and learns it from the other sidecar.
     better.kill()
     group.start(better)
     wait_until(lambda: better.admin("/ready").status == 200)
@@ -108,7 +108,8 @@ def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
     assert group.leader() is second
     assert f"{first.ledger.position()} after position {last}" in alert(first, "lost writes")["what"]
 
-    # The first write of a term has a higher token than all the lost writes.
+    # The first write of a new term has a higher token than all the lost writes. The loss must still be
+    # detected.
     first.ledger.log = second.ledger.log
     fall_back(second, 2)
     assert append(stale, b"on old data").status == 502

@@ -1,4 +1,5 @@
-"""Health checks and responses report positions. They reveal lost writes, and cost a control plane nothing."""
+"""Health checks and responses report positions. These positions reveal lost writes, and add no load to a
+control plane."""
 import concurrent.futures
 
 import pytest
@@ -31,7 +32,7 @@ def test_a_check_finds_old_data_and_without_a_good_replica_only_force_helps(grou
     leader, *others = settle(group)
     check_often(leader)
     write_without(leader, *others)
-    clock.sleep(2.5 * STALENESS)  # what is tested: the write is older than max_staleness
+    clock.sleep(2.5 * STALENESS)  # make the write older than max_staleness
     fall_back(leader, rows)
     alert(leader, "lost writes")
     alert(leader, "all members are more than max_staleness behind")

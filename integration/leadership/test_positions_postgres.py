@@ -23,7 +23,7 @@ class Notes(Ledger):
     store = None
 
     def append(self, token, body):
-        # A promotion first applies all that the replica has received.
+        # Before a promotion, the replica applies everything that it has received.
         self.store.sql("SELECT pg_advisory_xact_lock(1);"
                        "SELECT CASE WHEN pg_is_in_recovery() THEN pg_promote() END")
         # The lock makes rows commit in the order of their numbers.

@@ -1,4 +1,5 @@
-"""Members that cannot reach each other, listeners on other addresses, and processes with other `members`."""
+"""Tests members that cannot reach each other, listeners on other addresses, and processes whose `members`
+lists differ."""
 import contextlib
 import http.client
 
@@ -16,7 +17,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def quorum_in_network(network, backend):
-    """The shared `quorum` would start outside the test's namespace, where no member reaches it."""
+    """Yields a control plane inside the test's namespace. The shared `quorum` fixture would start outside it,
+    where the members cannot reach it."""
     with backend.running() as cluster:
         yield cluster
 

@@ -1,4 +1,4 @@
-"""An unreachable leader in a group with positions, with cold standbys, and with TLS."""
+"""Tests an unreachable leader in a group with positions, with cold standbys, and with TLS."""
 import pytest
 
 from harness.leadership.ledger_group import Group, append, settle
@@ -18,7 +18,8 @@ def terms(sidecar):
 
 def test_it_leads_again_until_a_replica_has_its_last_write():
     with replicated(lease=LEASE, max_staleness="20s") as group:
-        # The leader names the first of two members that are reached, whatever its position is.
+        # The leader proposes the first of the two reachable members as its successor, regardless of that
+        # member's position.
         old, stale, good = settle(group)
         write_without(old, stale, good)
         with blocked(listener_of(old)):
@@ -28,7 +29,7 @@ def test_it_leads_again_until_a_replica_has_its_last_write():
             wait_until(lambda: good.admin("/leader/ledger").status == 200, 30, "the replica to lead")
             assert append(stale, b"after").status == 200
         assert [body for _, body in good.ledger.log] == [b"first", b"", b"after"]
-        stale.ledger.log = old.ledger.log = good.ledger.log  # shortens the last drain
+        stale.ledger.log = old.ledger.log = good.ledger.log  # catching up makes the final drain shorter
 
 
 def test_its_program_stops_before_the_next_one_starts():

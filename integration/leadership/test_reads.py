@@ -1,4 +1,5 @@
-"""reads = "followers": three sidecars, and three of the demonstration's ledgers, which share a journal."""
+"""Tests reads = "followers" with three sidecars and three `outrider ledger` processes that share a
+journal."""
 import contextlib
 import json
 import os
@@ -23,7 +24,7 @@ STALENESS = 1.0  # seconds
 
 @contextlib.contextmanager
 def reading_group(**keys):
-    """Followers serve reads."""
+    """Yields a group in which followers serve reads."""
     with tempfile.NamedTemporaryFile(prefix="journal-") as journal:
         with Group(kind=lambda: SharedLedger(journal.name), reads="followers",
                    max_staleness=f"{STALENESS:g}s", **keys) as group:
@@ -32,7 +33,7 @@ def reading_group(**keys):
 
 
 def write(sidecar, session=None):
-    """The number of the transfer, or None; and the response's session."""
+    """Makes a transfer. Returns its number, or None if it failed, and the latest session."""
     response = sidecar.get("/transfers", method="POST", body=b'{"from":1,"to":2,"amount":1}',
                            fields=[("Content-Type", "application/json"), *fields_of(session)])
     return (json.loads(response.body)["id"],
@@ -50,7 +51,8 @@ def session_of(response):
 
 
 def read(sidecar, session=None):
-    """All transfers are between accounts 1 and 2: how many the response knows, or None; and the response."""
+    """Returns the number of transfers that the response reflects, or None on failure, and the response. All
+    transfers are between accounts 1 and 2."""
     response = sidecar.get("/accounts/1", fields=fields_of(session))
     return (json.loads(response.body)["transfers"] if response.status == 200 else None), response
 
@@ -75,7 +77,7 @@ def test_a_follower_serves_reads_itself(group):
     wait_until(lambda: serves_itself(follower), what="a read by the follower")
     seen, response = read(follower, session)
     assert seen == number and session_of(response) == session
-    # Its service gets neither a token nor the members' password.
+    # A follower's service receives neither a fencing token nor the members' password.
     before = by_itself(follower)
     echo = follower.get("/echo", fields=[("Outrider-Fencing-Token", "99")])
     assert by_itself(follower) == before + 1
@@ -164,7 +166,7 @@ def test_a_follower_without_its_service_forwards_reads(group):
 @pytest.mark.over_http2
 def test_the_next_leader_first_has_the_former_ones_last_write(group):
     def change():
-        """How long no member takes writes, and the first write's number."""
+        """Transfers leadership, and returns the seconds until the next write succeeds."""
         old = group.leader()
         number, _ = write(old)
         began = clock.now()
@@ -210,8 +212,8 @@ def test_without_a_leader_a_follower_is_read_for_max_staleness_only():
 
 
 class SessionReader:
-    """Writes and reads through any sidecar, and sends the latest session with each request. `wrong`:
-    responses that know less than it."""
+    """Writes and reads through any sidecar, and sends the latest session with each request. `wrong` lists the
+    responses that were older than their session."""
 
     def __init__(self, group, seed):
         self.group, self.draw = group, random.Random(seed)
@@ -230,7 +232,7 @@ class SessionReader:
                     known = max(known, number or 0)
                     continue
                 seen, response = read(sidecar, session)
-            except (OSError, ProtocolError, Truncated):  # this sidecar is gone, or was
+            except (OSError, ProtocolError, Truncated):  # this sidecar is down, or was a moment ago
                 self.stopping.wait(0.02)
                 continue
             if seen is None:
@@ -242,7 +244,7 @@ class SessionReader:
             known, session = max(known, seen), session_of(response)
 
 
-# `scripts/soak leader` takes more steps.
+# `scripts/soak leader` runs more steps.
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 
@@ -257,7 +259,7 @@ def test_whatever_happens_a_session_never_goes_back(quorum):
 
         def stop(sidecar):
             sidecar.signal(signal.SIGSTOP)
-            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
+            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # the length of the pause
             sidecar.signal(signal.SIGCONT)
 
         def transfer(sidecar):
@@ -265,12 +267,12 @@ def test_whatever_happens_a_session_never_goes_back(quorum):
 
         def kill_application(sidecar):
             sidecar.ledger.stop()
-            clock.sleep(draw.uniform(0, 0.5))  # what is tested: it is away for so long
+            clock.sleep(draw.uniform(0, 0.5))  # the length of the outage
             sidecar.ledger.start()
 
         def freeze(sidecar):
             sidecar.ledger.control(frozen=True)
-            clock.sleep(draw.uniform(0.1, 1.5 * STALENESS))  # so, too
+            clock.sleep(draw.uniform(0.1, 1.5 * STALENESS))  # the length of the freeze
             sidecar.ledger.control(frozen=False)
 
         readers = [SessionReader(group, SEED * 100 + number) for number in range(6)]

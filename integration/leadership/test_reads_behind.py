@@ -1,5 +1,5 @@
-"""reads = "followers" with services that catch up only when a request has a token. Such followers lag, but
-their reads must stay right."""
+"""Tests reads = "followers" with services that catch up only when a request has a fencing token. Such
+followers lag, but their reads must still be correct."""
 import types
 
 import pytest
@@ -52,6 +52,6 @@ def test_after_a_crash_followers_do_not_believe_a_leader_that_is_behind(group):
     written = append(old, b"").body
     old.kill()
     new = group.leader(besides=(old,))
-    clock.sleep(2)  # what is tested: max_staleness passes without a request
+    clock.sleep(2)  # let max_staleness pass without a request
     follower, = set(group.sidecars) - {old, new}
     assert follower.get("/").body == written

@@ -22,7 +22,8 @@ KILLS = int(os.environ.get("OUTRIDER_KILLS", "100"))
 
 
 def first_write(sidecar, number):
-    """Returns when this sidecar acknowledged a write. A failed write is followed by a new one."""
+    """Returns the time at which this sidecar first acknowledged a write. A failed write is followed by a new
+    one."""
     attempts = (f"{sidecar.member} {number} {attempt}".encode() for attempt in range(10_000))
     wait_until(lambda: append(sidecar, next(attempts)).status == 200, 30, "a write")
     return clock.now()
@@ -55,12 +56,13 @@ def test_with_a_lease_of_one_second_writes_resume_within_1300_ms():
 
 @on_backends(ETCD_NODE, OUTRIDER_NODE)
 def test_a_control_plane_that_is_back_does_not_wait_for_the_former_lease(quorum, backend):
-    """The restarted control plane gives that lease its 8 s again, so its owner has to revoke it."""
+    """The restarted control plane resets the old lease to its full 8 s, so the lease's owner has to revoke
+    it."""
     with Group(quorum=quorum, lease=8, hold="20s") as group:
         old = group.leader()
         quorum.kill(0)
         wait_until(lambda: old.admin("/leader/ledger").status == 503, 15, "the end of the lease")
-        clock.sleep(9)  # the first revocation times out
+        clock.sleep(9)  # let the first revocation time out
         quorum.restart(0)
         back = clock.now()
         took = max(first_write(sidecar, 0) for sidecar in group.sidecars) - back

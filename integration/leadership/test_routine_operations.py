@@ -109,7 +109,7 @@ def test_sidecar_reaches_every_node_while_the_name_server_is_silent(dns):
         dns.silent = True
         for index in range(3):
             quorum.kill(index)
-            clock.sleep(LEASE)  # the lease from before the kill expires
+            clock.sleep(LEASE)  # let the lease from before the kill expire
             assert append(sidecar, b"%d" % index).status == 200
             quorum.restart(index)
 
@@ -201,7 +201,7 @@ def test_replaced_machine_that_returns_does_not_cause_two_leaders(network):
             for other in second, new:
                 drop_datagrams(one, other)
                 drop_datagrams(other, one)
-        clock.sleep(LEASE)  # a lease from before the partition expires
+        clock.sleep(LEASE)  # let any lease from before the partition expire
 
         # Members ignore a name for a while after they have seen two processes use it.
         ends = clock.now() + IGNORED_FOR + 3 * LEASE

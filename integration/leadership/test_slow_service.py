@@ -1,4 +1,5 @@
-"""With the default check, a slow service remains the leader and loses no write. A frozen one is replaced."""
+"""With the default check, a slow service remains the leader and does not lose any write. A frozen one is
+replaced."""
 import sys
 
 import pytest
@@ -15,10 +16,10 @@ from harness.sidecar import wait_until
 pytestmark = pytest.mark.slow
 
 SLOW = 3  # seconds for each response
-# This many slow responses outlast three checks.
+# This many slow responses take longer than three health checks.
 ROUNDS = 3
 
-# Each response takes the seconds in the file `delay`.
+# Each response is delayed by the number of seconds in the file `delay`.
 SLOW_PROGRAM = """
 import http.server, pathlib, sys, time
 class App(http.server.BaseHTTPRequestHandler):

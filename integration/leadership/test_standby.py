@@ -1,4 +1,5 @@
-"""The sidecar's side of a cold standby, against scripted wrappers; groups without a route; and `?for=`.
+"""Tests the sidecar's side of a cold standby against scripted wrappers. Also tests groups without a
+route, and `?for=`.
 
 test_exec_group.py runs the same with `outrider exec` and real programs.
 """
@@ -64,7 +65,7 @@ def remove_route(sidecar):
 class ColdLedgers(Group):
     """The ledgers always listen, but fail their checks while no program runs, unless they are `strays`.
 
-    A check that is due only once an hour must not slow a start.
+    Regular checks run only once an hour, to show that a start does not wait for one.
     """
 
     def __init__(self, routed=True, standby="cold", quorum=None):
@@ -111,7 +112,8 @@ def view(sidecar):
 
 
 def alerts(sidecar):
-    """Omits the alerts of a follower without a wrapper, which depend on how long a test takes."""
+    """Returns the sidecar's alerts, except those of a follower without a wrapper, which depend on how long a
+    test takes."""
     found = [alert["what"] for alert in sidecar.json("/overview")["alerts"]]
     return [what for what in found
             if "cannot take over" not in what and "not ready: ledger: no wrapper" not in what]
@@ -134,7 +136,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         wait_until(lambda: "is not healthy yet" in first.log())
         wait_until(lambda: "to become healthy (GET /healthz: status 503" in view(first)["detail"])
         assert view(first)["state"] == "starting"
-        clock.sleep(LEASE + 2.3)  # what is tested: the default hold adds the start timeout
+        clock.sleep(LEASE + 2.3)  # the default `hold` must include the start timeout
         assert first.admin("/leader/ledger").status == 503 and not group.written
         first.ledger.healthy = True
         assert [write.result().status for write in writes] == [200] * 3
@@ -153,7 +155,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         first.signal(signal.SIGTERM)
         old.wait_for_stop()
         held = pool.submit(patient_post, third, b"during the stop")
-        clock.sleep(LEASE * 1.25)  # what is tested: the lease is renewed meanwhile
+        clock.sleep(LEASE * 1.25)  # the lease must be renewed meanwhile
         assert first.alive() and old.lease_end > clock.now() and not new.state["running"]
         old.state["running"] = False
         assert held.result().status == 200
@@ -266,7 +268,7 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         (new,) = wait_until(lambda: [one for one in others if one.state["running"]], 15)
         assert clock.now() > old.lease_end and new.state["token"] > old.state["token"]
 
-        # A restarted sidecar does not know the program, so it stops it.
+        # A restarted sidecar does not know the running program, so it tells the wrapper to stop it.
         for other in set(others) - {new}:
             other.vanish()
         new.sidecar.kill()
@@ -286,7 +288,7 @@ def test_a_member_without_a_route_does_not_lead_members_that_have_one(quorum):
         sidecar.ledger.healthy = False
     with group:
         wait_until(lambda: view(voter)["state"] == "aside" and "has none" in view(voter).get("detail", ""))
-        clock.sleep(LEASE / 2)  # what is tested: the vacancy does not tempt the voter
+        clock.sleep(LEASE / 2)  # the voter must not become the leader, although there is none
         assert not view(voter)["leads"]
         routed[0].ledger.healthy = True
         assert group.leader() is routed[0]

@@ -1,4 +1,5 @@
-"""Fencing tokens under wrong wall clocks and after a loss of state (control/leadership/hybrid_clock.h)."""
+"""Tests fencing tokens under wrong wall clocks and after a loss of state
+(control/leadership/hybrid_clock.h)."""
 import re
 import shutil
 
@@ -38,7 +39,8 @@ def replace_pods(group, started):
     for sidecar in group.sidecars:
         sidecar.kill()
         shutil.rmtree(sidecar.directory / "state", ignore_errors=True)
-    # The election waits for all of them, however slowly they start.
+    # Keep the only healthy service unhealthy meanwhile, so that the election waits for all sidecars, however
+    # slowly they start.
     group.ledgers[0].healthy = False
     list(group.starters.map(Sidecar.start, started))
     group.ledgers[0].healthy = True
@@ -97,7 +99,7 @@ def test_a_token_that_fell_is_replaced_when_the_clocks_agree_again():
 
 
 def test_tokens_fall_only_if_both_control_plane_and_sidecars_forget_a_fast_clock():
-    """This is the limit that docs/reference/leadership.md states."""
+    """docs/reference/leadership.md documents this limitation."""
     with OutriderCluster(1) as quorum, group_with_clock(HOUR, quorum) as group:
         fast, second, _ = group.sidecars
 

@@ -1,4 +1,4 @@
-"""An operator says who leads: `transfer` at any member, and /health/fail."""
+"""Tests how an operator chooses the leader: with `transfer` at any member, and with /health/fail."""
 import concurrent.futures
 import json
 import signal
@@ -32,7 +32,7 @@ def group(quorum):
 @on_each_backend
 def test_transfer_target_wins_whichever_member_is_asked(group):
     with new_writers(group) as writers:
-        # The last two go back to a member that has just handed over.
+        # The last two transfers go back to a member that has just handed over.
         for asked in "leader", "target", "third", "leader", "leader":
             members = dict(zip(("leader", "target", "third"), settle(group)))
             target = members["target"]
@@ -112,7 +112,8 @@ def test_a_failed_member_leads_only_if_all_are_failed(group):
 @pytest.mark.slow
 def test_a_target_that_dies_during_the_handover_leaves_leadership_to_the_others(group):
     old, asked, target = settle(group)
-    # A write in flight delays the release, so the target dies after it has confirmed.
+    # A write in flight delays the release of the lease, so the target can be killed after it has confirmed
+    # the transfer.
     old.ledger.may_respond.clear()
     old.ledger.arrived.clear()
     with concurrent.futures.ThreadPoolExecutor(2) as thread:

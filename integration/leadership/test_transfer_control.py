@@ -1,4 +1,5 @@
-"""The parts of a transfer that only a control plane has: the keys of the statuses, and partitions."""
+"""Tests the parts of a transfer that exist only with a control plane: the members' status keys, and
+partitions."""
 import pytest
 
 from harness import clock
@@ -23,7 +24,7 @@ def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group)
 
     def quiet():
         before = quorum.ok("/v3/kv/range", status)
-        clock.sleep(1.2)  # what is tested: a renewal writes nothing
+        clock.sleep(1.2)  # long enough for a renewal, which must not write anything
         after = quorum.ok("/v3/kv/range", status)
         return "kvs" in before and before["header"]["revision"] == after["header"]["revision"]
     wait_until(quiet, 15, "a status, and no further write")

@@ -1,4 +1,4 @@
-"""A request with a wrong Outrider-Member is meant for another service, and never reaches the application."""
+"""A request with a wrong Outrider-Member is meant for another service, and never reaches this one."""
 import hmac
 
 import pytest
@@ -31,7 +31,8 @@ def services():
 
 @pytest.fixture
 def users(services):
-    """The leader of this sidecar has died, and its address belongs to the sidecar of `orders` by now."""
+    """Yields a sidecar whose leader has died. That leader's address now belongs to the sidecar of
+    `orders`."""
     quorum, orders, ledger, _ = services
     key = "users/leadership/main/leader"
     rest = f'","node":"users-1","address":"127.0.0.1:{orders.port}","token":"1"}}'
@@ -69,7 +70,7 @@ def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services, 
 
 
 def test_a_sidecar_without_a_group_refuses_the_header():
-    """The address of a leader that has died may belong to any pod by now."""
+    """The address of a dead leader may since have been given to any pod."""
     with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
         response = sidecar.get(method="POST", body=b"x", fields=[("Outrider-Member", "0" * 64)])
         assert (response.status, response.one("outrider-member")) == (421, b"refused")

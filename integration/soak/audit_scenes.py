@@ -1,11 +1,12 @@
 """Runs the audit of payments (harness/payments/audit.py) on combinations of features and faults.
 
-Each feature meets each fault on threaded gunicorn, with the default `on_unknown`. Further scenes cover all
-other valid pairs of values. OUTRIDER_SEED chooses these scenes, and the clients' behaviour.
+Each feature is tested with each fault on threaded gunicorn, with the default `on_unknown`. Further scenarios
+cover all other valid pairs of values. OUTRIDER_SEED selects these scenarios and the clients' behavior.
 
   python3 -m soak.audit_scenes [--jobs N] [--list] [WORD…]
 
-Words select the scenes that have them all, such as "leader lock". Five words name any valid scene.
+Only scenarios that contain all given words are run, for example "leader lock". Five words identify any
+valid scenario.
 OUTRIDER_BIN names the program. Exit code: 0 no violation, 1 violations, 2 usage.
 """
 import argparse
@@ -70,7 +71,8 @@ Replica = collections.namedtuple("Replica", "sidecar shop")
 
 
 class World(contextlib.ExitStack):
-    """The processes of a scenario. A log belongs to one replica; the other stores have two."""
+    """The processes of a scenario. There is one replica with a `log` store, and there are two with any other
+    store."""
 
     def start(self, scene):
         self.scene = scene
@@ -137,7 +139,7 @@ class World(contextlib.ExitStack):
         return Replica(self.run(sidecar), shop)
 
     def victim(self):
-        """Returns the replica that a fault should meet. In a group, it waits for the leader."""
+        """Returns the replica that a fault should hit. In a group, waits for the leader and returns it."""
         return wait_until(lambda: [one for one in self.replicas if not self.quorum
                                    or one.sidecar.admin("/leader/shop").status == 200], what="a leader")[0]
 
@@ -163,7 +165,7 @@ class World(contextlib.ExitStack):
 
     @contextlib.contextmanager
     def busy(self):
-        """Locks the table of bookings, so that a fault meets payments at each stage."""
+        """Locks the `bookings` table, so that a fault hits payments at every stage."""
         with self.locked():
             self.let_payments_queue()
             yield
@@ -197,14 +199,14 @@ class World(contextlib.ExitStack):
         return shop.unread_connections() * (BATCH_ITEMS if self.scene.feature == "batch" else 1)
 
     def kill(self, shop, *processes):
-        """Kills processes of the shop's replica, as if at one moment."""
+        """Kills processes of the shop's replica, as if simultaneously."""
         began = clock.now()
-        # A surviving sidecar stops too, or it could write a payment between the count and the kill.
+        # Freeze a surviving sidecar too. Otherwise, it could send a payment between the count and the kill.
         survivors = [one.sidecar for one in self.replicas
                      if one.shop is shop and one.sidecar not in processes]
         for process in (*survivors, *processes):
             os.killpg(process.child.pid, signal.SIGSTOP)
-        # A sidecar that lives frees the keys of all its unsent requests.
+        # A surviving sidecar releases the keys of all its unsent requests.
         unseen = self.unread(shop) + (0 if processes == (shop,) else NEXT_IN_LINE)
         for process in processes:
             process.kill()
@@ -235,7 +237,7 @@ def terminate(process):
 
 
 def sigterm(world):
-    """Restarts a replica in order twice. Only the second drain reaches its timeout."""
+    """Gracefully restarts a replica twice. Only the second drain reaches its timeout."""
     for times_out in False, True:
         sidecar, shop = world.victim()
         with world.replica_down():
@@ -312,7 +314,7 @@ def everything_slow(world):
 
 
 def everything_unhealthy(world):
-    """Stops the shared database, while all health pages say 503."""
+    """Stalls the shared database, while all health checks get 503."""
     # A threaded shop must keep a thread free for its health page, or the checks would only time out.
     world.payers.rate = RATE / 10
     with world.locked(), world.all_shops("unhealthy"):
@@ -359,7 +361,8 @@ def pairs_of(scene):
 
 
 def chosen_scenes(seed):
-    """Covers the pairs greedily. gunicorn speaks no HTTP/2, so Node stands in for it there."""
+    """Greedily picks scenarios until all pairs of values are covered. gunicorn does not support HTTP/2, so
+    Node replaces it in those scenarios."""
     candidates = valid_scenes()
     random.Random(seed).shuffle(candidates)
     uncovered = set().union(*map(pairs_of, candidates))

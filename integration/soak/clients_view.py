@@ -5,7 +5,7 @@ to several sidecars, and resend completed requests. Meanwhile the sidecars, the 
 and SIGSTOP. The ledger does not deduplicate, and journals each transfer that takes effect.
 At the end, for each key:
 
-  * Rule 1 of payments/audit.py holds: the transfer took effect at most once, and a success is its own.
+  * Rule 1 of payments/audit.py holds: the transfer took effect at most once, and a success has its receipt.
   * All successful responses have the same status, service headers and body. At most one is not marked as a
     replay.
 
@@ -76,7 +76,7 @@ class JournalledLedger:
         self.child.send_signal(number)
 
     def effects(self):
-        """How often each reference took effect."""
+        """Returns how often each reference took effect."""
         return collections.Counter(line.split(" ", 1)[0] for line in self.journal.read_text().splitlines())
 
 
@@ -161,7 +161,7 @@ class World:
         self.stack.close()
 
     def victims(self):
-        """name -> (process, may be killed)."""
+        """Maps each name to (process, whether it may be killed)."""
         forgets = self.options.store == "memory" and self.options.broken != "forgetful"
         out = {f"sidecar {n}": (sidecar, not forgets) for n, sidecar in enumerate(self.sidecars)}
         out["ledger"] = (self.ledger, True)
@@ -185,7 +185,8 @@ class Killer:
         self.next = self.rng.sample(self.all, len(self.all))
 
     def run(self, clients):
-        """Injects faults until the clients finish. Call it on the main thread (setpriv --pdeathsig)."""
+        """Injects faults until the clients finish. Call it on the main thread, because a restarted child dies
+        with the thread that started it."""
         # The first round of faults runs even if the clients finish early.
         while self.next or any(client.thread.is_alive() for client in clients):
             clock.sleep(self.rng.uniform(0.05, 0.4))  # pause between faults
@@ -227,7 +228,7 @@ class Client:
                 if self.rng.random() < 0.2 and self.run.transfers:  # resends an old transfer
                     old = self.rng.choice(self.run.transfers[:])
                     self.run.send(old, self._sidecar(), TIMEOUT)
-        except BaseException as error:  # the main thread raises it
+        except BaseException as error:  # re-raised by the main thread
             self.error = error
         finally:
             for client in self.kept.values():
@@ -346,8 +347,8 @@ class Run:
 
         for number, sidecar in enumerate(self.world.sidecars):
             try:
-                # One request shows that one worker serves: each has its own connection to Redis, which waits
-                # between two attempts.
+                # A successful request covers only one worker. Each worker has its own connection to Redis,
+                # and backs off between attempts to reconnect.
                 if self.world.store.redis:
                     wait_until(lambda one=sidecar: reaches_redis(one), 30)
                 wait_until(lambda n=number: serves(n), 30)
@@ -356,7 +357,8 @@ class Run:
                                      f"{self.world.sidecars[number].log()}") from None
 
     def ask_again(self):
-        """Resends each key to a random sidecar. A success must be replayed, and an open key may settle."""
+        """Resends each key to a random sidecar. A success must be replayed, and a key without a result may
+        get one."""
         shared = iter(list(self.transfers))
         lock = threading.Lock()
 
@@ -371,8 +373,8 @@ class Run:
                 number = rng.randrange(len(self.world.sidecars))
                 observed = len(transfer.successes)
                 client = self.send(transfer, number, TIMEOUT, kept.pop(number, None))
-                # A kept connection may have ended, and a sidecar may notice only now that its Redis did.
-                # Nothing fails any more.
+                # The faults are over, but a persistent connection may have closed, and a sidecar may only now
+                # notice that its Redis connection has. So retry for a while.
                 until = clock.now() + TIMEOUT
                 while (client is None or transfer.tries[-1].status == 503) and clock.now() < until:
                     if client:
@@ -413,7 +415,8 @@ def check(options):
             sidecar.signal(signal.SIGTERM)
         for sidecar in world.sidecars:
             sidecar.wait()
-        # The ledger has one event loop and responds after 3 ms, so this request follows all earlier ones.
+        # The ledger has one event loop and responds after 3 ms, so this request completes after all earlier
+        # ones.
         with RawClient(world.ledger.port) as client:
             client.request(b"GET /accounts/1 HTTP/1.1\r\nHost: ledger\r\nConnection: close\r\n\r\n")
         effects = world.ledger.effects()
@@ -431,7 +434,7 @@ def check(options):
             "replays": run.responses["replayed"],
             "conflicts": run.responses[409] - run.responses["unknown"], "no response": run.responses["none"],
             "refused": sum(run.responses[code] for code in (502, 503, 504)), "effects": sum(effects.values()),
-            "kills": killer.kills, "pauses": killer.pauses, "violations": len(found),  # keys
+            "kills": killer.kills, "pauses": killer.pauses, "violations": len(found),  # counts keys
         }, [describe(transfer, sentences, killer.done) for transfer, sentences in found.items()]
 
 

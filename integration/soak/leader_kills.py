@@ -43,7 +43,7 @@ def kill_once(quorum):
         thread.start()
     for thread in threads:
         thread.join()
-    leader.kill()  # waits for its end, and forgets it
+    leader.kill()  # waits for its exit, and stops tracking it
     assert len(durations) == len(others), "no write was acknowledged"
     leader.start()
     return min(durations), max(durations)

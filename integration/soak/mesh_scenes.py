@@ -33,7 +33,7 @@ def a_cut_network_heals(network, start):
     assert len(d.endpoints()) == 3
     assert b.admin(f"/members/avoid?endpoint={c.endpoint}", "POST").status == 200
     assert d.admin(f"/members/allow?endpoint={c.endpoint}", "POST").status == 200
-    a.kill()  # the only seed
+    a.kill()  # `a` is the only seed
 
     network.heal()
     agree(members[1:], 60)
@@ -134,7 +134,7 @@ def two_processes_of_one_name_never_both_lead(network, start):
     duplicate = start(Voter(first.member, network.ports[4]))
 
     def leader():
-        # A member with the same token in two rounds has led all the time between them.
+        # A member with the same token in two rounds was the leader for the whole time between them.
         rounds = [{(one, token) for one in (*voters, duplicate) if (token := one.token())} for _ in range(2)]
         steady = rounds[0] & rounds[1]
         assert len(steady) <= 1, "two processes lead"
@@ -147,7 +147,7 @@ def two_processes_of_one_name_never_both_lead(network, start):
         line, = (line for line in one.log().splitlines()
                  if f"two processes are running as member {first.member}" in line)
         assert f"{links.address(first.machine.number)}:7000" in line and f"{links.address(4)}:7000" in line
-    # The name counts again when one process is left: no majority exists without it.
+    # Once only one process has the name, its vote counts again. There would be no majority without it.
     duplicate.kill()
     wait_until(lambda: [one for one in others if one.token()])[0].kill()
     wait_until(lambda: any(one.alive() and one.token() for one in voters), 60,

@@ -1,12 +1,13 @@
-"""Adds an operator to the faults of quorum_view.py, who takes these steps in any order:
+"""Adds a simulated operator to the faults of quorum_view.py. The operator takes these steps in any order:
 
   backup   saves a backup under load, often while the first endpoint is cut off
-  restore  restores any earlier backup, often while one node runs on with its old data
+  restore  restores any earlier backup, often while one node keeps running with its old data
   rescue   kills all nodes, saves the directories of two, and restores the better backup
   move     gives a node a new address, and leaves the other nodes' files outdated
   replace  removes a node with its data, and adds an empty one
 
-A restore ends the one order of writes that quorum_view.py checks. So each write has its own key, and:
+A restore breaks the single order of writes that quorum_view.py checks. Instead, each write has its own key,
+and these rules must hold:
 
   * Every node has each acknowledged write, unless the operator restored a backup that began before the write.
   * A restored cluster has a new id, and revisions above all earlier ones.
@@ -34,7 +35,7 @@ HARMFUL_ADVICE = re.compile(r"^.*(?:empty directory|empty the|delete /|lost its 
 
 
 def eventually(call, what):
-    """Retries a call that an election can fail, until its result is true."""
+    """Retries a call that may fail during an election, until its result is true."""
     def attempt():
         with contextlib.suppress(OSError, Refused):
             return call()
@@ -49,8 +50,8 @@ class Operator(Killer):
         self.files = (self.nodes[0].directory / f"{number}.snap" for number in itertools.count())
         self.backups = []  # (file, keys that it must have)
         self.cluster = self.nodes[0].status()["header"]["cluster_id"]
-        self.keys = {self.cluster: []}  # that each cluster must have
-        self.former = set()  # clusters
+        self.keys = {self.cluster: []}  # cluster ID -> keys that the cluster must have
+        self.former = set()  # IDs of earlier clusters
 
     def write(self, client, stop):
         """Runs on a client's thread."""
@@ -126,7 +127,7 @@ class Operator(Killer):
         return f"{file}, late: {names(order[:late])}"
 
     def _renew_disk(self, node):
-        """Tells a faulty disk that the operator has replaced its files, durably."""
+        """Tells a faulty disk that the operator has replaced its files and synced them."""
         if node.disk:
             node.disk.absorb()
             node.disk.close()
@@ -141,7 +142,8 @@ class Operator(Killer):
                 for member in through.call("/cluster/member/list")["members"]}
 
     def _change(self, others, words, has_effect):
-        """After an unknown outcome the operator looks at the members, and tries again."""
+        """Changes the membership. After an unknown outcome, checks the member list and tries again, as an
+        operator would."""
         eventually(lambda: has_effect(self._members(others[0]))
                    or ctl_at(others, "member", *words).returncode == 0, f"member {words}")
 

@@ -110,7 +110,7 @@ def judge(world, history, watchers, holders, compacted, options):
                                RATE_ERROR if "clock" in options.faults else 0.0)))
     begin = max(FIRST_REVISION, compacted + 1)
     for node in world.nodes:
-        # A late write may follow `last`, and no watch lists it.
+        # A late write may follow `last`. No watch has delivered it, so ignore it.
         kept = {revision: changes
                 for revision, changes in history_of(node, begin, last).items() if revision <= last}
         if kept != {revision: order.get(revision) for revision in range(begin, last + 1)}:
@@ -125,7 +125,8 @@ def judge(world, history, watchers, holders, compacted, options):
 
 
 def without_one(history, order):
-    """Returns the order without one acknowledged write, with the later revisions moved up."""
+    """Returns the order without one acknowledged write, with the later revisions renumbered to close the
+    gap."""
     lost = next(call.revision
                 for call in history.calls[len(history.calls) // 2:] if call.outcome == "ok" and call.changes)
     return {revision - (revision > lost): changes for revision, changes in order.items() if revision != lost}
@@ -165,7 +166,7 @@ def check(options):
             one.thread.start()
         killer = Killer(world, history, options)
         found = torture(world, history, killer, options)
-        longest, during = history.longest, killer.during(history)  # while clients write
+        longest, during = history.longest, killer.during(history)  # read these while the clients still write
         stop.set()
         compactor.thread.join(DEADLINE)
         for client in clients + holders:

@@ -2,11 +2,11 @@
 
   python3 -m soak.reload_storm --seconds 120 --seed 7 [--clients 8] [--workers 2]
 
-The seed determines thirty configurations and the behaviour of clients and services, but not the threads'
+The seed determines thirty configurations and the behavior of clients and services, but not the threads'
 timing. The configurations differ in routes, policies, stores, clusters and endpoints.
 These conditions must hold:
 
-  * The process does not exit, and no sanitizer reports.
+  * The process does not exit, and there is no sanitizer report.
   * Every response belongs to its request, and every complete request gets a response.
   * Every request with a response has one access log line, and no request has two.
   * Every in-flight gauge is zero at the end.
@@ -68,7 +68,7 @@ def policies(rng, path):
 
 
 def some_cluster(rng, name, ports):
-    """One to three endpoints; now and then one of them is dead."""
+    """Returns a cluster with one to three endpoints, one of which is occasionally dead."""
     keys = {"balance": rng.choice(["round-robin", "least-request", "maglev"]),
             "connect_timeout": "300ms", "read_timeout": rng.choice(["300ms", "3s"])}
     if keys["balance"] == "maglev":
@@ -85,7 +85,7 @@ def some_cluster(rng, name, ports):
 
 
 def configuration(rng, sidecar, ports, stores):
-    """Listeners, routes and clusters; clusters that no route names are left out."""
+    """Returns random listeners, routes and clusters. Clusters that no route uses are left out."""
     text = listener(sidecar.port)
     second = rng.random() < 0.5
     if second:
@@ -94,7 +94,7 @@ def configuration(rng, sidecar, ports, stores):
     for place in ("inbound", "second")[:1 + second]:
         for path in PATHS:
             if rng.random() < 0.1:
-                continue  # 404
+                continue  # this path gets 404
             keys = policies(rng, path)
             target = {"cluster": rng.choice(CLUSTERS)}
             if rng.random() < 0.2:
@@ -135,7 +135,7 @@ class Application:
         if reaction == "reset":
             exchange.connection.reset()
             return
-        if reaction == "early":  # before the body has come
+        if reaction == "early":  # respond before the body has arrived
             exchange.reply(status=503, body=b"early", fields=[(b"X-Of", target)])
         body = exchange.read_body()
         if reaction == "late":
@@ -318,7 +318,7 @@ def storm(seconds, seed, clients=8, workers=2):
         sidecar.listeners = lambda own: listener(own.port)
         sidecar.body = calm
         sidecar.start()
-        sidecar.listeners = ""  # each configuration has its own
+        sidecar.listeners = ""  # each configuration has its own listeners
         bodies = [configuration(rng, sidecar, ports, stores) for _ in range(CONFIGURATIONS)]
         load = Clients(sidecar, seed, clients)
         reloads = 0
@@ -328,7 +328,8 @@ def storm(seconds, seed, clients=8, workers=2):
                 status, response = sidecar.reload(rng.choice(bodies))
                 if status != 200:
                     refused = [message for message in response["messages"] if "warning: " not in message]
-                    # The socket of a listener that has just gone takes what is in its queue for 40 ms more.
+                    # A listener that was just removed keeps its socket for another 40 ms, to accept the
+                    # connections in its queue.
                     if not any("address already in use" in message for message in refused):
                         findings.append(f"a reload was refused: {refused}")
                 reloads += 1

@@ -1,7 +1,8 @@
-"""Batches in three formats on safe, atomic and partly writing routes, while servers and sidecar come and go.
+"""Tests batches in three formats on routes that are safe, atomic, or may write partially, while the servers
+and the sidecar stop and restart.
 
-Clients send bad items, upload slowly, reuse their keys, and vanish. OUTRIDER_SEED repeats the choices of a
-run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
+Clients send bad items, upload slowly, reuse their keys, and disconnect. OUTRIDER_SEED repeats the choices of
+a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
 """
 import collections
 import concurrent.futures
@@ -36,11 +37,12 @@ FORMATS = {"lines": {}, "influx": {}, "json-field": {"items": "/in", "results": 
 ROUTES = list(itertools.product(FORMATS, ["safe", "atomic", "partly"]))
 Write = collections.namedtuple("Write", "format kind name caller database rows")
 PADDING = [1] * 20 + [900]
-NAME = re.compile(r"request-\d+")  # is in each row, and so in whatever quotes one
+NAME = re.compile(r"request-\d+")  # appears in each row, and so in anything that quotes a row
 
 
 class Node(Sidecar):
-    """Each version of its configuration draws other batch settings, timeouts and protocols."""
+    """A sidecar that picks random batch settings, timeouts and protocols each time it writes its
+    configuration."""
 
     def __init__(self, world):
         super().__init__("", workers=2, drain={"timeout": "1s"})
@@ -63,7 +65,7 @@ class Node(Sidecar):
         return text
 
     def check_invariants(self):
-        """Runs before each end of the process, because a start resets the counter."""
+        """Call this before each stop of the process, because a restart resets the counter."""
         assert scrape(self).sum("outrider_invariant_failures_total") == 0, self.log()
 
 
@@ -71,16 +73,16 @@ class World(contextlib.ExitStack):
     def build(self, rng):
         self.rng, self.stopping, self.busy_route = rng, threading.Event(), ROUTES[0]
         self.stored, self.acknowledged, self.wrong_calls, self.outcomes = [], [], [], []
-        self.shared = []  # the route of each call of several
-        self.down_until = 0  # the sidecar may cut a request that began before this time
-        self.gate = threading.Lock()  # a check holds it, so that no client begins a write
+        self.shared = []  # the route of each call that carried several requests
+        self.down_until = 0  # the sidecar may abort a request that began before this time
+        self.gate = threading.Lock()  # held during a check, so that no client begins a write
         self.ports = {"http1": free_port(), "http2": free_port()}
         self.servers, self.idlers = (self.enter_context(contextlib.ExitStack()) for _ in range(2))
         self.restart_servers()
         self.node = self.enter_context(Node(self))
 
     def execute(self, target, body, caller):
-        """Returns a status, a body and a cookie, or None to cut the exchange."""
+        """Returns a status, a body and a cookie, or None to abort the exchange."""
         (name, kind), rng = re.split("[/?]", target)[1:3], random.Random(self.rng.random())
         body = gzip.decompress(body) if body.startswith(b"\x1f") else body
         request = json.loads(body) if name == "json-field" else {"in": body.decode().splitlines()}
@@ -105,7 +107,7 @@ class World(contextlib.ExitStack):
         if name != "json-field":
             return 204, b"", cookie
         results = rng.sample([{"index": index, "of": row} for index, row in enumerate(rows)], len(rows))
-        # An array with one element for each row would end the batching.
+        # If "usage" had exactly one element per row, the sidecar would stop batching.
         return 200, json.dumps({"out": results, "usage": [*names, *rows]}).encode(), cookie
 
     def serve_http1(self, exchange):
@@ -145,7 +147,7 @@ class World(contextlib.ExitStack):
                     clock.sleep(rng.choice([0.005, 0.05, 0.2]) * (piece != data))
                 return client.response(b"POST")
         except (ConnectionError, Truncated) as error:
-            if began > self.down_until and not hasattr(error, "response"):  # a timeout may cut a body
+            if began > self.down_until and not hasattr(error, "response"):  # a timeout may truncate a body
                 raise
 
     def judge(self, write, response):
@@ -199,7 +201,8 @@ class World(contextlib.ExitStack):
             clock.sleep(0.05)
 
     def crowd(self):
-        """Only a listener with more than 256 connections uses its second worker."""
+        """Opens 300 idle connections, because a listener uses its second worker only above 256
+        connections."""
         self.idlers.close()
         for _ in range(300):
             self.idlers.enter_context(RawClient(self.node.port, DEADLINE))

@@ -1,5 +1,5 @@
-"""A short run of clients_view.py, and proof that it finds what it is there to find. At length: python3 -m
-soak.clients_view --help."""
+"""Runs clients_view.py briefly, and shows that it detects violations. For long runs, see `python3
+-m soak.clients_view --help`."""
 import pytest
 
 from harness.idempotency import keyed
@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 def run(rng, *arguments, seconds=5):
-    """The summary and the violations of a run of about so long."""
+    """Returns the summary and the violations of a run of about `seconds`."""
     options = clients_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds", str(seconds),
                                   "--clients", "6", *arguments])
     return clients_view.check(options)
@@ -27,7 +27,7 @@ def test_at_most_once_from_the_clients_side(rng, report, store, sidecars):
                               *(["--sidecars", str(sidecars)] if store == "redis" else []))
     report.append("clients' view: " + ", ".join(f"{name} {value}" for name, value in summary.items()))
     assert not violations, "\n".join(violations[:3])
-    # It has met what it is about.
+    # Check that the run actually had kills, pauses, replays and duplicates.
     assert summary["kills"] >= 1 and summary["pauses"] >= 2, summary
     assert summary["succeeded"] >= 20 and summary["replays"] >= 10 and summary["duplicates"] >= 20, summary
     assert summary["succeeded"] <= summary["effects"], summary

@@ -1,7 +1,7 @@
-"""All features at once: a calling sidecar in front of a guarded service of three, while operators and
-failures take turns.
+"""Tests all features at once. A calling sidecar sends requests to three replicas with a guarded route, while
+operator actions alternate with failures.
 
-The caller finds the members by the registry or by gossip, and reaches them by mutual TLS with either
+The caller finds the members through the registry or gossip, and connects to them over mutual TLS with either
 protocol. Keys live in Redis. Meanwhile `outrider pause` restarts the members' services. OUTRIDER_SEED repeats
 the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
 """
@@ -45,15 +45,17 @@ HEALTH = {"kind": "tcp", "interval": "2s", "timeout": "2s"}
 GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes", "budget_sockets")
 BUFFERS = ["0B", "0B", "32KiB", "1MiB"]
 USUAL, UNUSUAL = ["keyed", "keyed", "plain", "safe"], ["early/200", "early/413", "events/safe"]
-# An HTTP/2 connection whose last request was canceled stays with its client, and so in the budget.
+# If an HTTP/2 upstream connection's last request was canceled, the connection stays assigned to its client,
+# and so still counts toward the memory budget.
 IDLE = ["20ms", "3s"]
-EVENTS = 20  # in a whole stream
+EVENTS = 20  # events in a complete stream
 Execution = collections.namedtuple("Execution", "name member token caller")
 Success = collections.namedtuple("Success", "name began ended")
 
 
 class Node(TlsSidecar):
-    """`fixed`: the sections that no version changes. `routes()` draws the others."""
+    """A sidecar. `fixed` holds the sections that no config version changes, and `routes()` generates the
+    others at random."""
 
     def __init__(self, world, member, service, own, **options):
         super().__init__("", own=own, workers=2, drain={"timeout": "2s"}, **options)
@@ -71,18 +73,20 @@ class Node(TlsSidecar):
         return super().text() + self.fixed + self.routes()
 
     def check_invariants(self):
-        """Runs before each end of the process, because a start resets the counter."""
+        """Call this before each stop of the process, because a restart resets the counter."""
         assert scrape(self).samples["outrider_invariant_failures_total", frozenset()] == 0, self.log()
 
     def ready(self):
-        """A member gets ready only with the others, so a start waits only for its sockets."""
+        """Returns whether the sidecar is listening. A member becomes ready only together with the others, so
+        start() does not wait for readiness."""
         with contextlib.suppress(OSError):
             return self.admin("/live").status == 200
         return False
 
 
 class Caller(Node):
-    """The listener `side` comes with and without HTTP/2. gRPC clients need it, so they use the other one."""
+    """The calling sidecar. Its listener `side` randomly has HTTP/2 on or off, so gRPC clients use the other
+    listener."""
 
     def __init__(self, world):
         super().__init__(world, "web-0", "web", WEB, tls="off")
@@ -209,7 +213,7 @@ class World(contextlib.ExitStack):
         wait_until(lambda: all(node.admin("/ready").status == 200 for node in self.nodes), DEADLINE,
                    "the readiness of all", POLL_INTERVAL)
 
-    # ---- clients: each way returns the body of a success, or None ----
+    # ---- clients: each method returns the body of a successful response, or None ----
 
     def by_grpc(self, through, rng, name, body, key):
         running = begin(through, body, name, DEADLINE, wait_for_ready=True, x_by="grpc",
@@ -262,7 +266,8 @@ class World(contextlib.ExitStack):
                     self.succeeded.append(Success(response, first, clock.now()))
 
     def operator(self, rng):
-        """Restarts services beside the events, which may stop or end the sidecar during a pause."""
+        """Restarts services concurrently with the other events, which may freeze or stop the sidecar during a
+        pause."""
         while not self.stopping.wait(1):
             member = rng.choice(self.members)
             name = rng.choice(["http1", "http2", "early", "events"])
@@ -284,7 +289,7 @@ class World(contextlib.ExitStack):
                                         == 200), None), DEADLINE, "a leader", POLL_INTERVAL)
 
     def roll_out(self, node, how=("--now",)):
-        """Goes on in the background, so later events may refuse it or roll it back."""
+        """Starts a rollout in the background. Later events may cause it to be rejected or rolled back."""
         path = node.directory / f"version-{len(self.commands)}.toml"
         path.write_text(node.routes())
         self.commands.append(Command(["env", f"OUTRIDER_CONTROL_SECRET={QUORUM_SECRET}",
@@ -361,8 +366,8 @@ class World(contextlib.ExitStack):
         assert {one.caller for one in self.executed} == {WEB.name}
         assert (len({(one.token, one.member) for one in self.executed})
                 == len({one.token for one in self.executed})), "two had one token"
-        # A paused leader may still deliver a write. But no success has a lower token than one that ended
-        # before it began.
+        # A paused leader may still deliver a write. But a successful write never has a lower token than one
+        # that ended before it began.
         tokens, highest = {one.name: one.token for one in writes}, 0
         for _, ends, name in sorted((at, ends, one.name) for one in self.succeeded if b"safe" not in one.name
                                     for ends, at in enumerate((one.began, one.ended))):

@@ -1,7 +1,8 @@
-"""People copy the files in examples/. So each one must get through a slowdown and a pause of its service as
-well as the same file without its options does.
+"""People copy the files in examples/, so their options must do no harm. When its service slows down or
+pauses, each file must perform as well as the same file without those options.
 
-The load has a fixed rate. Clients that wait for each response would slow down, and hide an overload."""
+The load has a fixed rate. Clients that wait for each response would slow down, and hide an overload.
+"""
 import asyncio
 import contextlib
 import json
@@ -31,7 +32,8 @@ SCENES = [("resilient", "inbound", "GET", "shop", "/accounts/1"),
 RATE = 85
 THREADS = 12
 PAUSE = None
-# Each phase has its seconds, and the milliseconds that a handler waits. 100 ms are 70 % of the capacity.
+# Each phase is (duration in seconds, handler delay in milliseconds). A delay of 100 ms uses 70% of the
+# capacity.
 PHASES = [(4, 20), (5, 100), (1, PAUSE), (6, 100), (3, 200), (8, 100), (3, 100)]
 CLIENT_TIMEOUT = 10
 APPLICATION = """
@@ -46,7 +48,8 @@ def application(environ, start_response):
 
 
 class Gunicorn(Process):
-    """Goes on with a request after its connection has closed, as most servers with threads do."""
+    """A server that keeps processing a request after its connection has closed, as most threaded servers
+    do."""
 
     name = "gunicorn"
 
@@ -63,7 +66,7 @@ class Gunicorn(Process):
         return accepts(self.port)
 
     def begin_phase(self, wait):
-        """The file's size carries the wait, because a size changes atomically."""
+        """Sets the handler's delay. It is passed as a file's size, because a size changes atomically."""
         os.killpg(self.child.pid, signal.SIGSTOP if wait is PAUSE else signal.SIGCONT)
         if wait is not PAUSE:
             os.truncate(self.directory / "wait", wait)
@@ -133,5 +136,5 @@ def test_an_example_recovers_as_it_does_without_its_options(name, listener, meth
     print(f"{name} {method} {path}: {failed} failed, and the last median is {median:.2f} s; "
           f"without the options {plain_failed} and {plain_median:.2f} s")
     assert failed <= plain_failed
-    # A batched request waits for up to two calls.
+    # The bound is generous, because a batched request waits for up to two calls.
     assert median < 3 * plain_median

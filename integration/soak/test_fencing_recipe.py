@@ -22,7 +22,8 @@ class FencingWorld(World):
 
 
 def vanish(world):
-    """The leader's connections to PostgreSQL stay open, and its transactions keep their locks."""
+    """Simulates a leader's machine that vanishes. Its connections to PostgreSQL stay open, and its
+    transactions keep their locks."""
     sidecar, shop = world.victim()
     with world.busy():
         os.killpg(shop.child.pid, signal.SIGSTOP)

@@ -1,8 +1,9 @@
-"""Idempotency keys of every kind at once: two sidecars are reloaded, drained and killed while a store fails.
+"""Tests every kind of idempotency key at once, while two sidecars are reloaded, drained and killed, and a
+store fails.
 
 Each store has routes for payments, webhooks and content-based deduplication, and PostgreSQL has an
 exactly-once route too. Some payments are uploads, and some responses are streams. Clients duplicate each
-other's requests, and vanish. The service is often later than the timeout. An operator resolves keys.
+other's requests, and disconnect. The service often responds after the timeout. An operator resolves keys.
 OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak
 everything`). Only a run of more than a minute reaches an `attempt_end`.
 """
@@ -36,7 +37,7 @@ from harness.wire import RawClient, Truncated
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
-GRACE = 60  # from the timeout to attempt_end
+GRACE = 60  # seconds from the timeout to attempt_end
 GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes")
 MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
          "content": {"mode": "content", "window": "1h"},
@@ -44,7 +45,7 @@ MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
 ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
           ("db", "fence")]
-OWNER, STRANGER = "owner", "stranger"  # a webhook's stranger is a forger
+OWNER, STRANGER = "owner", "stranger"  # on a webhook route, STRANGER forges deliveries
 Operation = collections.namedtuple("Operation", "store mode key")
 
 
@@ -53,7 +54,7 @@ def session_cookie(store):
 
 
 class Node(Sidecar):
-    """Each version of its configuration draws other timeouts and another protocol."""
+    """A sidecar that picks random timeouts and a random protocol each time it writes its configuration."""
 
     def __init__(self, world):
         super().__init__("", workers=2, drain={"timeout": "2s"})
@@ -79,7 +80,7 @@ class Node(Sidecar):
         return text
 
     def check_invariants(self):
-        """Runs before each end of the process, because a start resets the counter."""
+        """Call this before each stop of the process, because a restart resets the counter."""
         assert scrape(self).sum("outrider_invariant_failures_total") == 0, self.log()
 
 
@@ -87,9 +88,9 @@ class World(contextlib.ExitStack):
     def build(self, rng):
         self.rng, self.stopping = rng, threading.Event()
         self.operations, self.outcomes, self.successes = [], [], 0
-        self.booked = collections.defaultdict(list)  # key: times, unless fenced
-        self.confirmed = set()  # a client was told so
-        self.replayed = {}  # key: first time
+        self.booked = collections.defaultdict(list)  # key -> commit times, except on exactly-once routes
+        self.confirmed = set()  # keys whose success a client has seen
+        self.replayed = {}  # key -> time of the first replay
         self.postgres = self.enter_context(Postgres())
         self.postgres.sql("CREATE TABLE payments (key text); GRANT ALL ON payments TO app")
         durable = ("appendonly yes", "appendfsync always")
@@ -102,7 +103,7 @@ class World(contextlib.ExitStack):
     # ---- the service ----
 
     def execute(self, body, field):
-        """Returns a status and a body, or None to cut the exchange."""
+        """Returns a status and a body, or None to abort the exchange."""
         request, caller = json.loads(body), field("authorization")
         key, mode, rng = request["id"], request["mode"], random.Random(self.rng.random())
         if rng.random() < 0.1:
@@ -150,13 +151,15 @@ class World(contextlib.ExitStack):
     # ---- clients ----
 
     def send(self, rng, operation, caller, vanishes=False):
-        """Returns a problem's type or else the status, or None without a response."""
+        """Returns the problem type if the response has one, or else its status. Returns None if there is no
+        response."""
         store, mode, key = operation
         node = self.nodes[int(key) % 2] if store == "log" else rng.choice(self.nodes)
         padding = random.Random(key).choice([0] * 8 + [70_000])
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
         fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode in ("reject", "fence"))
-        # A person's other write would free the key. So in the log, each person has only one operation.
+        # Another write by the same user would release the key. So with the `log` store, each user has only
+        # one operation.
         if (store, mode) == ("log", "content"):
             fields.append(("Cookie", f"local={caller}{key}"))
         else:
@@ -222,7 +225,7 @@ class World(contextlib.ExitStack):
                     assert result.returncode in (0, 1), result
                     self.outcomes += [f"resolved {verdict}"] * len(result.stdout.splitlines())
 
-    # ---- faults of a store: each lasts for its block ----
+    # ---- store faults: each lasts for its `with` block ----
 
     @contextlib.contextmanager
     def cut(self, server):
@@ -300,10 +303,11 @@ class World(contextlib.ExitStack):
         assert self.confirmed <= {*self.booked, *payments}
         for one in self.operations:
             for earlier, later in itertools.pairwise(self.booked.get(one.key, [])):
-                # Only a delivery whose success was not stored is executed again, after its attempt_end.
-                # Content-based deduplication frees its key at once after a failure.
+                # A webhook delivery is executed again only if its success was not stored, and only after its
+                # attempt_end. Content-based deduplication releases its key immediately after a failure.
                 assert one.mode == "content" or (one.mode == "webhook" and later - earlier > GRACE / 2), one
-                # A failing store lets a request without a key pass. Only the log never fails in this test.
+                # If the store fails, a request without a key is forwarded unprotected. In this test, only the
+                # `log` store never fails.
                 may_pass = one.mode == "content" and one.store != "log"
                 assert may_pass or later < self.replayed.get(one.key, float("inf")), one
 

@@ -1,8 +1,9 @@
-"""Everything that changes a leader, at once: operators move leadership while processes end, crash and freeze.
+"""Tests every cause of a leader change at once. Operators move leadership while processes exit, crash and
+freeze.
 
 A cold group runs its program under `outrider exec`, and a hot group's services report positions. Clients send
-large and slow bodies, hold event streams, and vanish. Jobs ask for grants. OUTRIDER_SEED repeats the choices
-of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
+large and slow bodies, hold event streams, and disconnect. Jobs ask for grants. OUTRIDER_SEED repeats the
+choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
 """
 import collections
 import concurrent.futures
@@ -31,12 +32,13 @@ from harness.wire import RawClient, Truncated
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
-SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0)) / 6  # for each of the six groups
+SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0)) / 6  # split among the six groups
 LEASE = 2
 GONE = (ConnectionError, Truncated)
 
-# All replicas share `log`, which has a token and a name in each line of 40 bytes. While `cut-PORT` exists,
-# that replica has only the lines up to the size in it. If it writes then, it destroys the later ones.
+# All replicas share the file `log`. Each line has 40 bytes, with a token and a name. While the file
+# `cut-PORT` exists, that replica sees only as many bytes of `log` as the file says. If the replica writes in
+# that state, it destroys the later lines.
 PROGRAM = """
 import fcntl, http.server, os, pathlib, signal, sys, time
 port, shared = sys.argv[1], pathlib.Path(sys.argv[2])
@@ -92,7 +94,7 @@ Server(("127.0.0.1", int(port)), App).serve_forever()
 
 
 class Application(Restartable):
-    """Takes the wrapper's place in a hot group."""
+    """The service of a hot group, which takes the place of a cold group's wrapper."""
     name = "application"
 
     def __init__(self, arguments):
@@ -113,7 +115,8 @@ class World(ColdGroup):
                          kubernetes=kubernetes)
         self.rng, self.is_cold, self.stopping = rng, is_cold, threading.Event()
         self.outcomes, self.acknowledged, self.refused = [], set(), set()
-        self.grants, self.sightings = [], []  # (token, end of the grant) and (token, when it had led)
+        # (token, end of the grant) and (token, when it was seen leading)
+        self.grants, self.sightings = [], []
         (self.shared / "log").write_text(f"{1:20} {'first':18}\n")
         for number, member in enumerate(self.members):
             member.member, member.application_port = f"app-{number}", member.wrapper.arguments[-2]
@@ -212,7 +215,8 @@ class World(ColdGroup):
         member.admin("/health/ok", "POST")
 
     def reload(self, rng, member):
-        """Another connect timeout replaces the cluster, and a short `hold` causes 503 NL."""
+        """Reloads a member. A different connect timeout replaces the cluster, and a short `hold` causes 503
+        responses with the flag NL."""
         hold = rng.choice(["", 'hold = "1s"\n'])
         with member.writing:
             member.write(member.text().replace("[leadership.app]\n", f"[leadership.app]\n{hold}")
@@ -269,7 +273,7 @@ class World(ColdGroup):
     def signal_program(self, member, *numbers):
         """Returns whether a program was running."""
         signaled = False
-        with contextlib.suppress(OSError, ValueError):  # it does not run
+        with contextlib.suppress(OSError, ValueError):  # the program is not running
             pid = int((self.shared / f"pid-{member.application_port}").read_text())
             for number in numbers:
                 if str(self.shared) in pathlib.Path(f"/proc/{pid}/cmdline").read_text():
@@ -279,7 +283,8 @@ class World(ColdGroup):
         return signaled
 
     def kill_program(self, member):
-        """Waits until the wrapper has seen the end. If it got SIGTERM earlier, it would exit with 137."""
+        """Kills the program, and waits until the wrapper has noticed. If the wrapper got SIGTERM before that,
+        it would exit with 137."""
         def logged(text):
             return member.wrapper.log(None).count(f"outrider exec: {text}", member.wrapper.log_before)
 
@@ -291,8 +296,8 @@ class World(ColdGroup):
         self.signal_program(member, signal.SIGSTOP, signal.SIGCONT)
 
     def cut_replica(self, _):
-        """Only orderly changes keep the writes that a replica is missing, so the other faults must be
-        over."""
+        """Makes one replica lag for a while. The other faults must be over first, because only planned leader
+        changes preserve the writes that a replica is missing."""
         self.serves()
         cut = self.shared / f"cut-{self.rng.choice(self.members).application_port}"
         with self.locked_log():
@@ -303,7 +308,8 @@ class World(ColdGroup):
         self.serves()
 
     def return_with_old_data(self, _):
-        """The replica has only the first line, and no other replica gets its writes."""
+        """Gives one replica old data for a while. It sees only the first line, and no other replica gets its
+        writes."""
         self.serves()
         old = self.shared / f"old-{self.victim().application_port}"
         old.touch()
@@ -320,7 +326,7 @@ class World(ColdGroup):
     # ---- checks ----
 
     def victim(self):
-        """Returns the member that leads more often than another."""
+        """Returns a random member, with a bias toward the leader."""
         leaders = [one for one in self.members if one.json("/leader/app").get("leader") == one.member]
         return self.rng.choice(self.members + leaders * 4)
 
@@ -330,7 +336,8 @@ class World(ColdGroup):
             name = f"{self.rng.getrandbits(64):016x}"
             with RawClient(member.port, DEADLINE) as client:
                 response = client.request(request_bytes(f"/{name}/0", method="POST", body=name.encode()))
-            # A fault may have hit a program's start, and that member stays unready until it leads again.
+            # If a fault hit a program while it was starting, its member stays unready until it is the leader
+            # again.
             ready = member.admin("/ready")
             return response.status == 201 and (ready.status == 200 or b"failed to start" in ready.body)
 
@@ -355,7 +362,7 @@ class World(ColdGroup):
 
 
 def meddle(world, namespace):
-    """Returns the faults that only a Lease has."""
+    """Returns the faults that apply only to a Kubernetes Lease."""
     server, path = namespace.server, namespace.path("leases", "app")
 
     def delete_lease(_):
@@ -394,7 +401,7 @@ def test_leaders_under_faults(rng, standby, backend, namespace):
                   world.kill_wrapper, world.freeze_wrapper, world.drain_two_sidecars]
         faults += [world.kill_program, world.freeze_program] if world.is_cold else []
         lags = [world.cut_replica, world.cut_replica, world.return_with_old_data]
-        # The members of a Lease do not compare positions.
+        # With a Kubernetes Lease, the members do not compare positions.
         faults += meddle(world, namespace) if namespace else [] if world.is_cold else lags
         clients = [threads.submit(world.repeat, work, random.Random(rng.random()))
                    for work in [world.writer] * 4 + [world.reader, world.job] + [world.operator] * 2]
@@ -407,7 +414,7 @@ def test_leaders_under_faults(rng, standby, backend, namespace):
                 member = world.victim()
                 print(time.strftime("%T"), fault.__name__, member.member)
                 fault(member)
-                if rng.random() < 0.7:  # otherwise the next fault meets the recovery from this one
+                if rng.random() < 0.7:  # otherwise, the next fault hits during the recovery from this one
                     world.serves()
         finally:
             world.stopping.set()

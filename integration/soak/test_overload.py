@@ -1,4 +1,4 @@
-"""A random mix of slow clients, bursts and reloads, beside small payments and under a memory limit.
+"""Runs a random mix of slow clients, bursts and reloads alongside small payments, under a memory limit.
 
 OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer.
 """
@@ -34,8 +34,8 @@ def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
                 overload.Clients(sidecar.port, http2=True).customers() as http2_payments:
             for store_has_pages in False, True:
                 if store_has_pages:
-                    # The requests of clients that have closed stay for a second, and leave no memory for
-                    # pages.
+                    # The requests of disconnected clients stay for another second, and would leave no memory
+                    # for the pages that fill the store.
                     wait_until(lambda: scrape(sidecar).value("outrider_budget_bytes") < 8 * MIB,
                                what="the end of the last events")
                     overload.fill_store(sidecar)
@@ -44,7 +44,7 @@ def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
                     events = [threads.submit(overload.draw_event(rng, sidecar.port)) for _ in range(3)]
                     clock.sleep(rng.random())
                     assert sidecar.reload()[0] == 200
-                    # Beside an attack, a large request may be refused.
+                    # During an attack, a large request may be rejected.
                     for event in events:
                         assert not {"hangs", "retry: booked twice"} & set(event.result() or ())
 

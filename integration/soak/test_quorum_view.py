@@ -1,5 +1,5 @@
-"""Short runs of quorum_view.py, and proof that its check finds what it is there to find. At length: python3
--m soak.quorum_view --help, scripts/soak."""
+"""Runs quorum_view.py briefly, and shows that it detects violations. For long runs, see `python3 -m
+soak.quorum_view --help` and scripts/soak."""
 import subprocess
 import sys
 
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 def run(rng, *arguments, seconds=5):
-    """The summary and the violations of a run of about so long."""
+    """Returns the summary and the violations of a run of about `seconds`."""
     return quorum_view.check(quorum_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds",
                                                 str(seconds), *arguments]))
 
@@ -41,11 +41,12 @@ WATCH = [(9, 2, "a", "x"), (9, 3, "a", "y")]
 
 @pytest.mark.parametrize("calls, order", [
     (BOTH, ORDER),
-    (BOTH + [read(3.5, 4.5, 2, {"a": ("x", 2)})], ORDER),  # beside the second write
+    (BOTH + [read(3.5, 4.5, 2, {"a": ("x", 2)})], ORDER),  # concurrent with the second write
     (BOTH + [read(5, 6, 2, {"a": ("x", 2)}, kind="serializable")], ORDER),
     (BOTH + [read(5, 6, 3, {}, asked="b"), read(5, 6, 3, {"a": ("y", 3)}, asked=None)], ORDER),
     ([write(1, 2, 2), write(3, None, None, value="y")], ORDER),  # no response, and it took effect
-    ([write(1, 2, 2), write(3, None, None, value="y")], {2: {"a": "x"}}),  # … and it did not
+    # no response, and it did not take effect
+    ([write(1, 2, 2), write(3, None, None, value="y")], {2: {"a": "x"}}),
     (BOTH + [cas(3, "ok", 4)], {**ORDER, 4: {"a": "c"}}),
     (BOTH + [cas(2, "compared", 3, {"a": ("y", 3)})], ORDER),
     (BOTH + [write(3, None, None, value=None)], {**ORDER, 4: {"a": None}}),
@@ -135,7 +136,7 @@ def test_linearizable_with_slow_disks_and_wrong_clocks(rng, report):
 
 
 def test_linearizable_under_network_faults(rng, report):
-    """In a program of its own: it moves into another network."""
+    """Runs in a separate process, because it moves into another network namespace."""
     done = subprocess.run([sys.executable, "-B", "-m", quorum_view.__name__,
                            "--seed", str(rng.randrange(1 << 32)), "--seconds", "2", "--faults", "link"],
                           capture_output=True, text=True, timeout=300)
@@ -152,8 +153,8 @@ def test_linearizable_under_network_faults(rng, report):
                           ("lost", "was acknowledged, and revision"), ("twice", "repeated or invented"),
                           ("stale", "and before it began revision"), ("careless", "took effect 2 times")])
 def test_checker_detects_a_violated_guarantee(rng, how, what):
-    # A stale read needs a node that is behind: one that was stopped while others went on.
-    # One that was done twice needs a response that came too late.
+    # A stale read needs a lagging node, which was paused while the others continued. A duplicate write needs
+    # a response that arrived too late.
     more = {"stale": ["--faults", "pause", "--strikes", "6"],
             "careless": ["--strikes", "6"]}.get(how, ["--strikes", "1"])
     summary, found = run(rng, "--break", how, "--holders", "0", *more, seconds=60)

@@ -1,4 +1,4 @@
-"""reload_storm.py for half a minute."""
+"""Runs reload_storm.py for half a minute."""
 import pytest
 
 from soak.reload_storm import storm

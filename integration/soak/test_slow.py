@@ -1,11 +1,11 @@
-"""Clients that are slow on purpose are gone within 10 s, and while they are there every other client is
-served at once.
+"""Deliberately slow clients are disconnected within 10 s. Meanwhile, every other client is served
+immediately.
 
-Those that only drip, or do not read, are cut while connections are scarce: as many as half of the limit may
-stay.
+Clients that only trickle data, or do not read, are disconnected only while connections are scarce, so up to
+half of the connection limit may remain.
 
-OUTRIDER_SLOW_CONNECTIONS=4000 is the large version; the figures are printed after the results. Each test
-takes about 10 s of waiting; those of slowhttptest (Debian's package) are left out where it is not installed.
+OUTRIDER_SLOW_CONNECTIONS=4000 runs the large version. The measurements are printed after the results. Each
+test waits for about 10 s. The tests that use Debian's slowhttptest are skipped if it is not installed.
 """
 import os
 import re
@@ -26,9 +26,9 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CONNECTIONS = int(os.environ.get("OUTRIDER_SLOW_CONNECTIONS", "600"))
 MAX_CONNECTIONS = CONNECTIONS + 100
-MAY_DRIP = MAX_CONNECTIONS // 2 + 2  # so many that only drip may stay; 2 are the probe's
+MAY_DRIP = MAX_CONNECTIONS // 2 + 2  # how many trickling clients may remain, plus 2 for the probe
 GONE = 10.0   # seconds
-SLACK = 1.5   # of a busy machine, and of a timer's step
+SLACK = 1.5  # seconds allowed for a busy machine and for timer granularity
 PROBE_EVERY = 0.1
 PROBE_MAX = 1.0
 LISTENER = {"header_timeout": "8s", "idle_timeout": "8s", "body_idle_timeout": "8s"}
@@ -41,18 +41,18 @@ def sidecar():
     if hard < wanted:
         pytest.skip(f"{wanted} open files are needed, {hard} are allowed")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
-    # The services are sidecars, too: fast, patient, and no part of this process. The probe has one of its
-    # own.
+    # The services are sidecars too, because those are fast, have long timeouts here, and run outside this
+    # process. The probe has its own service.
     patient = {"min_body_rate": "0", "min_read_rate": "0", "header_timeout": "2m", "idle_timeout": "2m",
                "body_idle_timeout": "2m"}
 
     def application(body):
         return Sidecar(route("rest", respond={"body": body}), inbound=patient, log={"access": "off"})
 
-    # Bodies go to one that waits for them.
+    # Request bodies go to `sink`, which waits for them.
     with application("fast") as fast, \
          application("b" * min(3_000_000, 1_800_000_000 // CONNECTIONS)) as big, app() as sink:
-        sink._listener.listen(4096)  # all of them at once
+        sink._listener.listen(4096)  # large enough for all connections at once
         body = (route("probe", match={"path": "/probe"}, cluster="fast")
                 + route("bodies", match={"methods": ["POST"]}, cluster="sink") + route("rest", cluster="big")
                 + cluster("fast", fast.port) + cluster("big", big.port) + cluster("sink", sink.port))
@@ -61,7 +61,7 @@ def sidecar():
 
 
 class Probe:
-    """A new connection each 100 ms: 200 within a second, always."""
+    """Opens a new connection every 100 ms. Each request must get 200 within a second."""
 
     def __init__(self, sidecar):
         self.sidecar = sidecar
@@ -129,7 +129,8 @@ class Attackers:
         self.began = clock.now()
 
     def run(self, timeout):
-        """Until every one has been closed by the sidecar; False when some are left after `timeout`."""
+        """Runs until the sidecar has closed every socket. Returns False if some are still open after
+        `timeout`."""
         poller = select.poll()
         events = select.POLLIN | select.POLLRDHUP if self.reads else 0
         for number in self.sockets:
@@ -177,8 +178,8 @@ class Attackers:
 
 
 def attack(sidecar, report, title, left=2, **options):
-    """Own sockets: the result depends on the clients AND on the sidecar's own count. `left`: so many may
-    stay, the probe's own included."""
+    """Attacks with the test's own sockets, so that the result depends on both the clients' view and the
+    sidecar's own count. `left` is how many connections may remain, including the probe's."""
     with Probe(sidecar) as probe:
         attackers = Attackers(sidecar, **options)
         try:
@@ -200,7 +201,7 @@ def watch_until_gone(sidecar, attackers, left):
     while (count := open_connections(sidecar)) > left:
         if clock.now() > deadline:
             raise AssertionError(f"{count} connections are left {GONE + 10} s after the attack began")
-        clock.sleep(0.1)  # the pause of a poll, bounded by the deadline
+        clock.sleep(0.1)  # polling interval; the loop has a deadline
     attackers.last = clock.now() - attackers.began
     if attackers.reads and left == 2:
         runner.join(10)
@@ -273,9 +274,9 @@ def test_slowhttptest(sidecar, report, kind, tmp_path):
                 if child.poll() is not None and count <= left:
                     gone = clock.now() - began
                     break
-                clock.sleep(0.1)  # the pause of a poll, bounded by the loop's condition
+                clock.sleep(0.1)  # polling interval; the loop is bounded
         finally:
-            child.expect_exit()  # it ends by itself when its connections are gone
+            child.expect_exit()  # it exits by itself once its connections are closed
             child.kill()
             child.wait(10)
             seen.join(10)
@@ -284,5 +285,5 @@ def test_slowhttptest(sidecar, report, kind, tmp_path):
     assert gone is not None, f"{open_connections(sidecar)} connections are left"
     report.append(f"slow: slowhttptest {kind}: {peak} connections at the peak, "
                   f"all gone {gone - peak_at:.1f} s after it; {probe.figures()}")
-    assert gone - peak_at <= GONE + SLACK, (gone, peak_at)  # the last of them came at the peak
+    assert gone - peak_at <= GONE + SLACK, (gone, peak_at)  # the last connection was opened at the peak
     probe.assert_no_failures()

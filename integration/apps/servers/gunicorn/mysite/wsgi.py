@@ -30,7 +30,7 @@ def serve(request):
         time.sleep(int(meta["QUERY_STRING"]) / 1000)
         return HttpResponse(request.path)
     script = dict(parse_qsl(meta["HTTP_X_SCRIPT"]))
-    # Django itself reads no chunked body.
+    # Read the raw input, because Django itself cannot read a chunked body.
     body = b"" if "unread" in script else meta["wsgi.input"].read()
     seen = {"id": script["id"], "method": request.method, "target": meta["RAW_URI"],
             "version": meta["SERVER_PROTOCOL"], "client": meta["REMOTE_ADDR"],
