@@ -102,7 +102,7 @@ def fill(sidecar, options):
         for path, keys in (SHORT, options.keys // STEPS // 10), (DAY, options.keys // STEPS):
             result = sidecar.load(options.build, path, keys)
             refused += result["errors"] + result["non_200"]
-        notice(f"step {step + 1} of {STEPS}: {result['rps']:,.0f} keys a second, {refused} refused, "
+        notice(f"step {step + 1} of {STEPS}: {result['rps']:,.0f} keys per second, {refused} refused, "
                f"peak RSS {sidecar.peak_mib()} MiB")
     return refused, sample
 
@@ -123,10 +123,10 @@ def compare(full, options, program, folder, backend):
             pairs.append([sidecar.load(options.build, DAY, keys) for sidecar in (full, empty)])
         shutil.rmtree(folder)
     rows = []
-    for name, figure in ("fresh keys a second", "rps"), ("CPU us a fresh key", "cpu_us"):
+    for name, figure in ("new keys per second", "rps"), ("CPU us per new key", "cpu_us"):
         ratios = [ours[figure] / base[figure] for ours, base in pairs]
         rows.append([name, f"{statistics.median(ours[figure] for ours, _ in pairs):,.0f}"])
-        rows.append(["  of an empty store's",
+        rows.append(["  relative to an empty store",
                      f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"])
     return rows
 
@@ -137,15 +137,16 @@ def measure(options, scratch, backend):
         refused, sample = fill(sidecar, options)
         lost = sum(not sidecar.replays(key) for key in sample)
         rows = [["keys refused", f"{refused:,}"], ["peak RSS", f"{sidecar.peak_mib()} MiB"],
-                ["folder", f"{disk_bytes(folder) / 1e9:.2f} GB"]]
+                ["disk use", f"{disk_bytes(folder) / 1e9:.2f} GB"]]
     drop_from_page_cache(folder)
     start = time.monotonic()
     with Sidecar(program, folder, backend) as sidecar:
         ask(sidecar.admin, "GET", "/live")
         ask(sidecar.port, "GET", DAY)
-        rows.append(["from a start to /live and a keyless response", f"{time.monotonic() - start:.2f} s"])
+        rows.append(["restart: time to /live and a response without a key",
+                     f"{time.monotonic() - start:.2f} s"])
         sidecar.pay(sample[0])
-        rows.append(["from a start to the first replay",
+        rows.append(["restart: time to the first replay",
                      f"{time.monotonic() - start:.2f} s ({run_seconds([sidecar.child.pid]):.2f} s of CPU)"])
         # While the store reads an old key from disk, other requests with an idempotency key have to wait.
         drop_from_page_cache(folder)
@@ -154,12 +155,12 @@ def measure(options, scratch, backend):
             start = time.monotonic()
             lost += not sidecar.replays(key)
             millis.append(1000 * (time.monotonic() - start))
-        rows.append(["a retry from a cold disk",
+        rows.append(["a replay with a cold page cache",
                      f"{statistics.median(millis):.1f} ms (at most {max(millis):.1f})"])
         lost += sum(not sidecar.replays(key) for key in sample)
-        rows.append(["retries without their response", f"{lost} of {2 * len(sample) + len(millis):,}"])
+        rows.append(["retries that were not replayed", f"{lost} of {2 * len(sample) + len(millis):,}"])
         rows += compare(sidecar, options, program, scratch / "empty", backend)
-        rows.append(["peak RSS after the start", f"{sidecar.peak_mib()} MiB"])
+        rows.append(["peak RSS after the restart", f"{sidecar.peak_mib()} MiB"])
     return rows
 
 

@@ -139,7 +139,7 @@ class Day:
                 self.send(keys)
             self.sql("VACUUM (INDEX_CLEANUP ON) outrider.keys")
         wal = (self.wal_position() - before) / keys / CHECKPOINTS_PER_VACUUM
-        yield "KB of WAL a key", f"{wal / 1000:.1f}", "at most 19"
+        yield "KB of WAL per key", f"{wal / 1000:.1f}", "at most 19"
 
     @contextlib.contextmanager
     def open_snapshot(self):
@@ -168,10 +168,10 @@ class Day:
                 lists.append(seconds_of(lambda: self.outrider(*listing)))
             page = f"http://127.0.0.1:{self.peer.admin}/idempotency/bench"
             page_seconds = seconds_of(lambda: urllib.request.urlopen(page).read())
-        yield "an hour's snapshot: failed counts", str(failures), "0"
-        yield "an hour's snapshot: ms of the slowest count", f"{max(counts) * 1000:.0f}", "below 1,000"
-        yield "an hour's snapshot: ms of the slowest list of unknown keys", f"{max(lists) * 1000:.0f}", ""
-        yield "an hour's snapshot: ms of one page of all keys", f"{page_seconds * 1000:.0f}", ""
+        yield "snapshot open for 1 h: failed key counts", str(failures), "0"
+        yield "snapshot open for 1 h: slowest key count, ms", f"{max(counts) * 1000:.0f}", "below 1,000"
+        yield "snapshot open for 1 h: slowest list of unknown keys, ms", f"{max(lists) * 1000:.0f}", ""
+        yield "snapshot open for 1 h: one page of all keys, ms", f"{page_seconds * 1000:.0f}", ""
 
 
 def run(options):

@@ -162,27 +162,28 @@ class Setup(contextlib.ExitStack):
         if moving.returncode:
             sys.exit("bench/day: the resharding failed")
         twice = sum(count > 1 for count in Shop.executed.values())
-        return [f"a fourth master takes {MOVED_SLOTS} slots: requests failed; run twice",
+        return [f"a fourth master takes {MOVED_SLOTS} slots: failed requests; executed twice",
                 f"{sum(failed)}; {twice} of {len(failed):,}", "0; 0"]
 
     def kill_master(self):
         entries = [int(node.command("DBSIZE")[1:]) for node in self.nodes]
         self.nodes[0].child.stop(sign=signal.SIGKILL)
         failed = self.pay(lambda sent: sent < 4000)
-        return ["one master dies: requests failed", f"{sum(failed) / len(failed):.0%}",
-                f"its share, {entries[0] / sum(entries):.0%}"]
+        return ["one master dies: failed requests", f"{sum(failed) / len(failed):.0%}",
+                f"its share of the keys, {entries[0] / sum(entries):.0%}"]
 
 
 def rows_of(setup, masters):
     cpu, memory = setup.fill()
-    yield [f"{masters} masters: most CPU us; most bytes of one, for each key",
+    yield [f"{masters} masters: CPU us; bytes per key, highest of any master",
            f"{max(cpu):.1f}; {max(memory):,.0f}", "at most 2,000 bytes" if masters == 1 else "less"]
     if masters == 1:
         (node,) = setup.nodes
         floor = cpu_per_key(node, lambda: send_floor(node.port, FLOOR_KEYS, CONNECTIONS))
-        yield ["CPU, of a pipelined SET NX and SET", f"{cpu[0] / floor:.1f}", f"at most {RATIO_MAX}"]
+        yield ["CPU relative to a pipelined SET NX and SET", f"{cpu[0] / floor:.1f}", f"at most {RATIO_MAX}"]
     if masters == 3:
-        yield ["the fullest of three masters", f"{max(memory) / sum(memory):.1%}", "at most 36%"]
+        yield ["memory share of the fullest of three masters", f"{max(memory) / sum(memory):.1%}",
+               "at most 36%"]
         yield setup.reshard()
         yield setup.kill_master()
 

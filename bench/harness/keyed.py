@@ -123,7 +123,7 @@ class Redis:
 
 def redis_problem():
     """Returns why the redis variant cannot run, or an empty string."""
-    return "" if shutil.which("redis-server") else "redis-server is not there (apt-get install redis-server)"
+    return "" if shutil.which("redis-server") else "redis-server is missing (apt-get install redis-server)"
 
 
 def fdatasync_micros(directory, seconds):

@@ -31,9 +31,9 @@ RATE = 30
 KEYS_PER_SECOND = 150  # keys per second of the --seconds option
 NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
 SLOW_FLUSH_MICROS = 2000
-FIGURES = {"p50": "p50 ms", "p90": "p90 ms", "own_cpu": "CPU ms: application and sidecar",
+FIGURES = {"p50": "p50 ms", "p90": "p90 ms", "own_cpu": "CPU ms: service and sidecar",
            "store_cpu": "CPU ms: store's server"}
-GUNICORN_FIGURES = {"p50": "p50 ms", "capacity": "requests a second, 64 clients",
+GUNICORN_FIGURES = {"p50": "p50 ms", "capacity": "requests per second, 64 clients",
                     "cpu": "sidecar's CPU ms, 64 clients"}
 
 
@@ -142,9 +142,9 @@ def measure(session):
     }
     booking = {"server": postgres, "path": "/bookings"}
     bookings = {
-        "booking, no keys": booking,
-        "booking, key in its transaction": {**booking, "path": "/bookings-with-own-keys"},
-        "booking, outrider with fence": {**contestants["outrider, postgres"], **booking,
+        "order, no keys": booking,
+        "order, key in its transaction": {**booking, "path": "/bookings-with-own-keys"},
+        "order, outrider exactly-once": {**contestants["outrider, postgres"], **booking,
                                          "on_unknown": "fence"},
     }
     on_slow_disk = {f"{name}, flushes of 2 ms": options for name, options in bookings.items()}
@@ -158,8 +158,8 @@ def measure(session):
 
 
 def print_table(records):
-    for part, title, figures in ((NAME, f"A fresh key at {RATE} keys a second", FIGURES),
-                                 (GUNICORN, "Keys before two default workers of gunicorn", GUNICORN_FIGURES)):
+    for part, title, figures in ((NAME, f"Cost of a new key at {RATE} keys per second", FIGURES),
+                                 (GUNICORN, "Keys with two default gunicorn workers", GUNICORN_FIGURES)):
         runs = {}
         for record in records:
             if record["part"] == part:

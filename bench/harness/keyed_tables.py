@@ -27,10 +27,10 @@ def print_all(records):
     if of_part["listing"]:
         print_listing(of_part["listing"])
     for record in of_part["expiry"]:
-        print(f"\nexpiry: {record['keys']:,} keys of {record['window']} in {record['seconds']:.1f} s; "
-              f"files of the log {mib(record['peak'])} at most, "
-              f"{mib(record['left'])} in {record['segments']} segments when "
-              f"all had expired ({record['keys_left']} keys left)")
+        print(f"\nexpiry: {record['keys']:,} keys with a TTL setting of {record['window']} "
+              f"in {record['seconds']:.1f} s; the log's files peaked at {mib(record['peak'])}, "
+              f"and took {mib(record['left'])} in {record['segments']} segments after "
+              f"all keys had expired ({record['keys_left']} keys left)")
     print_summary([*summary(records), *keyed_redis.report(records)])
 
 
@@ -73,9 +73,9 @@ def print_closed(workload, of_peer, base):
                      number(median(runs, "cpu_share"), 2), number(median(runs, "system_share"), 2),
                      number(median(runs, "latency_us", "p50")), number(median(runs, "latency_us", "p99")),
                      f"{share_replayed(runs):.3f}", number(disturbed(runs), 2), failures(runs)])
-    table(f"{workload}: closed loop, median of n rounds (+ and ratios: to {base})",
+    table(f"{workload}: closed loop, median of n rounds (+CPU and ratios are relative to '{base}')",
           ["store", "n", "CPU us/req", "min–max", "+CPU", "ratio", "req/s", "min–max", "ratio", "CPU", "sys",
-           "p50 us", "p99 us", "replayed", "foreign", "failed"], rows)
+           "p50 us", "p99 us", "replayed", "other CPU", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
@@ -91,15 +91,17 @@ def print_fixed(workload, of_peer, base):
         row += [spread([{"p50": run["latency_us"]["p50"]} for run in runs], "p50", digits=0),
                 f"{share_replayed(runs):.3f}", number(disturbed(runs), 2), failures(runs)]
         rows.append(row)
-    table(f"{workload}: fixed rate, latency from when each request was due, us (+: to {base})",
+    table(f"{workload}: fixed rate, latency in us from the scheduled send time "
+          f"(+ columns are relative to '{base}')",
           ["store", "n", "CPU us/req", "min–max", "req/s", "p50", "+p50", "p99", "+p99", "p50 min–max",
-           "replayed", "foreign", "failed"], rows)
+           "replayed", "other CPU", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
 def warn_if_disturbed(of_peer):
     if any(disturbed(runs) > FOREIGN_MAX for runs in of_peer.values()):
-        print("  Others used these cores: req/s and latencies say little, CPU us/req is too high.")
+        print("  Warning: other processes used these cores, so req/s and latencies are unreliable, "
+              "and CPU us/req is too high.")
 
 
 def print_disk(rows):
@@ -112,8 +114,9 @@ def print_redis(records):
              *(f"{record[name] / record['requests']:.2f}" for name in ("commands", "reads", "writes")),
              number(record["reads"] / record["seconds"]), number(record["bytes in"] / record["requests"]),
              number(record["bytes out"] / record["requests"])] for record in records]
-    table("Redis, by its own count", ["", "requests", "commands/req", "reads/req", "writes/req", "reads/s",
-                                      "bytes in/req", "bytes out/req"], rows)
+    table("Redis, from the server's own counters",
+          ["", "requests", "commands/req", "reads/req", "writes/req", "reads/s", "bytes in/req",
+           "bytes out/req"], rows)
 
 
 def print_listing(records):
@@ -122,8 +125,8 @@ def print_listing(records):
              *(number(record["latency_us"][figure]) for figure in ("p50", "p99", "max")),
              number(disturbed([record]), 2), failures([record])] for record in records]
     table("`outrider keys`, repeated while fresh keys arrive at a fixed rate",
-          ["", "keys", "slowest, s", "missing", "req/s", "p50 us", "p99 us", "max us", "foreign", "failed"],
-          rows)
+          ["", "keys", "slowest, s", "missing", "req/s", "p50 us", "p99 us", "max us", "other CPU",
+           "failed"], rows)
 
 
 def listing_summary(records):
@@ -149,7 +152,7 @@ def summary(records):
     if log and plain:
         each = sorted(a["rps"] / b["rps"] for a, b in zip(log, plain))
         value = median(log, "rps") / median(plain, "rps")
-        found.append(("log, group commit, fresh keys: throughput / without",
+        found.append(("log, group commit, fresh keys: throughput relative to no keys",
                       f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f}){log_floor.text(records, plain)}"))
     log, plain = runs("rate", "first use", "log"), runs("rate", "first use", PLAIN)
     disk = median([r for r in records if r["part"] == "disk"], "p50")
@@ -167,7 +170,7 @@ def summary(records):
         again = runs("load", "replays", name)
         if again and plain:
             value = median(again, "cpu_us") / median(plain, "cpu_us")
-            found.append((f"{name}, replays: CPU per request / plain proxied",
+            found.append((f"{name}, replays: CPU per request relative to no keys",
                           f"{value:.2f} ({share_replayed(again):.3f} of them replayed)"))
     for record in records:
         if record["part"] == "expiry":

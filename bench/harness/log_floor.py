@@ -46,4 +46,4 @@ def text(records, plain):
         return ""
     cpu, rps = median(floor, "cpu_us"), median(plain, "rps")
     share = min(rps, 1e6 / (median(plain, "cpu_us") + cpu), median(floor, "rps")) / rps
-    return f"; floor {share:.2f}, with {cpu:.1f} us a key"
+    return f"; floor {share:.2f}, with {cpu:.1f} us of CPU per key"

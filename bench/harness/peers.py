@@ -41,7 +41,7 @@ class Peer:
         if shutil.which(self.argv[0]):
             return ""
         program = os.path.basename(self.argv[0])
-        return f"{program} is not there ({INSTALL.get(program, 'not in PATH')})"
+        return f"{program} is missing ({INSTALL.get(program, 'not in PATH')})"
 
     def pipeline_counts(self):
         """Returns the counts of all attempts and of pipelined ones, or None without pipelining."""

@@ -9,11 +9,11 @@ OURS, THEIRS = "outrider", "etcd"
 # Each row holds part, workload, figure and title.
 RATIOS = (
     ("load", "put/64", ("cpu_us",), "CPU per put, 64 clients"),
-    ("load", "put/64", ("rps",), "puts a second, 64 clients"),
+    ("load", "put/64", ("rps",), "puts per second, 64 clients"),
     ("load", "put/64", ("latency_us", "p99"), "p99 of a put, 64 clients"),
-    ("load", "put/1", ("latency_us", "p50"), "p50 of a put, a lone client"),
+    ("load", "put/1", ("latency_us", "p50"), "p50 of a put, 1 client"),
     ("load", "read/64", ("cpu_us",), "CPU per linearizable read, 64 clients"),
-    ("load", "read/64", ("rps",), "linearizable reads a second, 64 clients"),
+    ("load", "read/64", ("rps",), "linearizable reads per second, 64 clients"),
     ("load", "read/64", ("latency_us", "p99"), "p99 of a linearizable read, 64 clients"),
     ("watch", "1000", ("cpu_us",), "CPU per event, 1,000 watchers"),
     ("memory", "memory", ("after", "rss"), "memory after the load"),
@@ -36,8 +36,8 @@ def print_all(records):
               f"us (p50; {min(probes):.0f}–{max(probes):.0f})")
     busy = [record["foreign"] for record in records if "foreign" in record]
     if busy and statistics.median(busy) > FOREIGN_MAX:
-        print("Others used these cores: rates and latencies say little, CPU is somewhat too high; "
-              "the ratios, taken round by round, hold better.")
+        print("Warning: other processes used these cores, so rates and latencies are unreliable, and CPU "
+              "times are somewhat too high. The ratios are computed per round, and are less affected.")
     print_summary(summary(records))
 
 
@@ -71,7 +71,7 @@ def print_load(workload, rows):
     who = "1 client" if clients == "1" else f"{clients} clients" + (" on one connection" if shared else "")
     table(f"{names[kind]}, {who} (ratios to {THEIRS}'s best: "
           "median of the rounds, min–max)", ["", "n", "CPU us/op", "min–max", "ratio", "op/s", "ratio",
-                                             "p50 us", "ratio", "p99 us", "ratio", "foreign", "failed"],
+                                             "p50 us", "ratio", "p99 us", "ratio", "other CPU", "failed"],
           [[peer, str(len(runs)), number(median(runs, "cpu_us"), 1), spread(runs, "cpu_us"),
             against(rows, peer, "cpu_us"), number(median(runs, "rps")), against(rows, peer, "rps"),
             number(median(runs, "latency_us", "p50")), against(rows, peer, "latency_us", "p50"),
@@ -81,9 +81,9 @@ def print_load(workload, rows):
 
 
 def print_watch(workload, rows):
-    table(f"{int(workload):,} watchers of one key; the next put when all have heard of the last",
+    table(f"{int(workload):,} watchers of one key; each put waits until all have seen the previous one",
           ["", "n", "CPU us/event", "min–max", "ratio",
-           "events/s", "ratio", "delay p50 us", "ratio", "p99 us", "ratio", "foreign", "lost or twice"],
+           "events/s", "ratio", "delay p50 us", "ratio", "p99 us", "ratio", "other CPU", "bad events"],
           [[peer, str(len(runs)), number(median(runs, "cpu_us"), 2), spread(runs, "cpu_us", digits=2),
             against(rows, peer, "cpu_us"), number(median(runs, "rps")),
             against(rows, peer, "rps"),
@@ -99,7 +99,7 @@ def print_kills(workload, rows):
         seconds = [run["seconds"] for run in runs]
         lines.append([peer, str(len(seconds)), number(statistics.median(seconds), 3), number(min(seconds), 3),
                       number(max(seconds), 3)])
-    table(f"seconds without a writer after kill -9 of the leader, heartbeat and election timeout: {workload}",
+    table(f"write outage in seconds after kill -9 of the leader, heartbeat and election timeout: {workload}",
           ["", "kills", "median", "min", "max"], lines)
 
 
@@ -107,7 +107,7 @@ def print_memory(rows):
     mib = 1 / 1024
     table("memory of a node (MiB, the largest of three), and bytes that a put leaves on a node's disk",
           ["", "n", "RSS at start",
-           "RSS after", "ratio", "without files' pages", "ratio", "most", "puts", "disk B/put", "ratio"],
+           "RSS after", "ratio", "anonymous RSS", "ratio", "peak RSS", "puts", "disk B/put", "ratio"],
           [[peer, str(len(runs)),
             number(median(runs, "before", "rss") * mib, 1), number(median(runs, "after", "rss") * mib, 1),
             against(rows, peer, "after", "rss"), number(median(runs, "after", "anonymous") * mib, 1),
@@ -122,7 +122,7 @@ def summary(records):
         of_peer = rows_of(records, part, workload)
         found = ratios(of_peer.get(OURS, []), best_etcd(of_peer, *figure), *figure)
         if found:
-            rows.append((f"{what}, of {THEIRS}'s best", described(found)))
+            rows.append((f"{what}, relative to {THEIRS}'s best", described(found)))
     for workload in workloads(records, "kill"):
         seconds = {peer: [run["seconds"] for run in runs]
                    for peer, runs in rows_of(records, "kill", workload).items()}
@@ -130,11 +130,11 @@ def summary(records):
             continue
         if workload == "defaults":
             worst = max(seconds[OURS])
-            rows.append((f"s without a writer, defaults, longest of {len(seconds[OURS])} kills",
+            rows.append((f"write outage in s, defaults, longest of {len(seconds[OURS])} kills",
                          number(worst, 2)))
         elif THEIRS in seconds:
             ours = statistics.median(seconds.pop(OURS))
             theirs = min(map(statistics.median, seconds.values()))
-            rows.append((f"s without a writer, {workload}, median",
+            rows.append((f"write outage in s, {workload}, median",
                          f"{ours:.2f} ({THEIRS}: {theirs:.2f})"))
     return rows

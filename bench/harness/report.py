@@ -107,12 +107,13 @@ def print_load(workload, of_peer, base):
                      number(disturbed(runs), 2), failures(runs)])
     table(f"{workload}: closed loop, median of n runs (ratios to {base})",
           ["peer", "n", "CPU us/req", "min–max", "ratio", "req/s", "min–max", "ratio", "CPU", "sys",
-           "p50 us", "ratio", "p99 us", "pipelined", "foreign", "failed"], rows)
+           "p50 us", "ratio", "p99 us", "pipelined", "other CPU", "failed"], rows)
     warn_if_disturbed(of_peer)
     waiting = [peer for peer, runs in of_peer.items()
                if peer != "direct" and median(runs, "cpu_share") < BUSY_MIN]
     if waiting and not workload.endswith("/c1"):
-        print(f"  The load was the limit ({', '.join(waiting)}): CPU us/req depends on the load's speed.")
+        print(f"  Warning: the load generator could not saturate {', '.join(waiting)}, "
+              "so CPU us/req depends on the load generator's speed.")
 
 
 def print_rate(workload, of_peer, base):
@@ -130,10 +131,10 @@ def print_rate(workload, of_peer, base):
             row += [number(added), ratio(added, difference(reference, direct, quantile))]
         row += [number(median(runs, "pipelined"), 2), number(disturbed(runs), 2), failures(runs)]
         rows.append(row)
-    table(f"{workload}: fixed rate, latency from when each request was due, us; + is what the proxy adds "
-          f"to direct (ratios to {base})",
+    table(f"{workload}: fixed rate, latency in us from the scheduled send time; + columns show what the "
+          f"proxy adds to direct access (ratios to {base})",
           ["peer", "n", "CPU us/req", "min–max", "ratio", "req/s", *quantiles,
-           "+p50", "ratio", "+p99", "ratio", "+p99.9", "ratio", "pipelined", "foreign", "failed"], rows)
+           "+p50", "ratio", "+p99", "ratio", "+p99.9", "ratio", "pipelined", "other CPU", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
@@ -149,8 +150,8 @@ def disturbed(runs):
 def warn_if_disturbed(of_peer):
     disturbed_peers = [peer for peer, runs in of_peer.items() if disturbed(runs) > FOREIGN_MAX]
     if disturbed_peers:
-        print(f"  Others used these cores ({', '.join(disturbed_peers)}): req/s and latencies say little, "
-              "CPU us/req is too high.")
+        print(f"  Warning: other processes used these cores during the runs of {', '.join(disturbed_peers)}, "
+              "so req/s and latencies are unreliable, and CPU us/req is too high.")
 
 
 def print_memory(_, of_peer, base):
@@ -168,7 +169,7 @@ def print_memory(_, of_peer, base):
                            for state in ("idle", "waiting", "dripping")))]
         rows.append(row)
     table(f"memory: KiB, and bytes added by each connection (ratios to {base})",
-          ["peer", "n", "RSS", "PSS", "idle conns", "RSS then", "B/idle", "ratio", "B/waiting", "ratio",
+          ["peer", "n", "RSS", "PSS", "idle conns", "RSS with idle", "B/idle", "ratio", "B/waiting", "ratio",
            "B/dripping", "ratio", "probe p99 us", "lost"], rows)
 
 

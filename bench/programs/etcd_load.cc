@@ -31,11 +31,11 @@ constexpr const char* kUsage = R"(usage: outrider-bench-etcd --port PORT[,PORTâ€
 Clients of etcd's gRPC API on 127.0.0.1. Each sends its next call when it has its response. Prints one JSON object.
 
   --call KIND       put (100 bytes; the default), read, serializable, or watch: the clients watch one key,
-                    and a put goes to the first port when all have heard of the one before
+                    and a put goes to the first port when all have seen the previous one
   --clients N       default 1
-  --connections N   which the clients share, in turn at the ports (default: one for each client)
+  --connections N   shared by the clients, spread over the ports (default: one for each client)
   --keys N          default 10,000; a read of a key that does not exist counts as an error
-  --seconds S       of the measured window (default 2)
+  --seconds S       length of the measured window (default 2)
   --warmup S        default 0.3
   --requests N      ends after N responses instead, without a warm-up
   --pids PID,PID    report the CPU time these processes used within the measured window

@@ -15,24 +15,24 @@ constexpr unsigned kDepthMax = 256;
 constexpr const char* kUsage =
     R"(usage: outrider-bench-load --port PORT [options]
 
-HTTP/1.1 load over kept connections to 127.0.0.1, one thread. Prints one JSON object.
+HTTP/1.1 load over persistent connections to 127.0.0.1, one thread. Prints one JSON object.
 
 what to ask for
   --path PATH            default /0
-  --slow-path PATH       every so many requests ask for this instead; their latencies are kept apart
+  --slow-path PATH       every Nth request asks for this instead; its latency is reported separately
   --slow-every N
-  --extra-fields N       N more header fields of 33 bytes in each request
-  --body BYTES           POST with such a body
+  --extra-fields N       N more headers of 33 bytes in each request
+  --body BYTES           POST with a body of this size
   --chunked              ... sent as chunks of 16 KiB
   --numbers N            each ######## in the path is the request's number modulo N, as 8 hex digits
-  --key unique|pool:N    an Idempotency-Key: another one in each request, or N of them in turn (the same
+  --key unique|pool:N    an Idempotency-Key: a new one in each request, or N of them in turn (the same
                          N each time this program is started); stored responses count as "replayed"
 
 how to load (one of)
   --seconds S            closed loop: each connection sends as soon as it has its response (default 2)
   --rate R               open loop for --seconds: R requests a second, whether or not responses come;
                          latency is also counted from the time each request should have left, so that a
-                         stall is paid for by every request behind it (no coordinated omission)
+                         stall counts against every request that it delays (no coordinated omission)
   --requests N           closed loop, ends after N responses
   --warmup S             seconds before the measured window (default 0.4; none with --requests)
   --connections N        default 1
@@ -41,8 +41,8 @@ how to load (one of)
 connections to be held (prints READY and JSON, holds until standard input closes, prints JSON again)
   --idle                 each is used for one request and then kept
   --wait                 each has one request outstanding: give a path with a delay
-  --drip                 each has sent only the front of a request head:
-  --drip-bytes N         so many bytes of it (default 200)
+  --drip                 each has sent only the first part of its request headers:
+  --drip-bytes N         this many bytes of them (default 200)
   --drip-every MS        then one byte at this interval (default: none)
 
   --pids PID,PID         report the CPU time these processes used within the measured window

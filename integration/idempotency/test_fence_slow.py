@@ -71,7 +71,7 @@ def test_retried_payments_are_committed_once_under_kills_and_freezes(options, re
                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     report.append(result.stdout)
     assert result.returncode == 0, result.stdout
-    assert "10000 payments: 0 doubled, 0 unknown, 0 missing" in result.stdout
+    assert "10000 payments: 0 executed twice, 0 unknown, 0 missing" in result.stdout
 
 
 @pytest.mark.needs("node", "gunicorn")
