@@ -29,7 +29,7 @@ from harness.report import table
 
 CONNECTIONS = 64
 FLOOR_KEYS = 20_000
-RATIO_MAX = 5  # the goal for Redis's CPU for a key, as a multiple of the floor
+RATIO_MAX = 5  # goal: Redis's CPU time per key, as a multiple of the floor
 REQUEST_BYTES = 100
 SLOTS, MOVED_SLOTS = 16384, 1024
 # Makes a sixteenth of the entries expire within ten seconds.
@@ -38,7 +38,8 @@ EXPIRE_SOME = ("for i, name in ipairs(redis.call('KEYS', '*}[ko]:0*')) do "
 
 
 class Shop(asyncio.Protocol):
-    """Responds with prepared orders, so that it keeps up with the sidecar. It counts the payers' keys."""
+    """Responds with prepared orders, so that it keeps up with the sidecar. It counts how often each key from
+    Setup.pay() is executed."""
 
     responses = itertools.cycle([
         b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body
@@ -120,7 +121,8 @@ class Setup(contextlib.ExitStack):
                                             for node in self.nodes))
 
     def fill(self):
-        """Returns the CPU microseconds and the bytes of each master, divided by the number of all keys."""
+        """Fills the store. Returns each master's CPU microseconds and bytes, divided by the total number of
+        keys."""
         keys = self.options.keys
         seconds = {node: run_seconds([node.child.pid]) for node in self.nodes}
         memory = {node: memory_of(node) for node in self.nodes}
@@ -160,27 +162,28 @@ class Setup(contextlib.ExitStack):
         if moving.returncode:
             sys.exit("bench/day: the resharding failed")
         twice = sum(count > 1 for count in Shop.executed.values())
-        return [f"a fourth master takes {MOVED_SLOTS} slots: requests failed; run twice",
+        return [f"a fourth master takes {MOVED_SLOTS} slots: failed requests; executed twice",
                 f"{sum(failed)}; {twice} of {len(failed):,}", "0; 0"]
 
     def kill_master(self):
         entries = [int(node.command("DBSIZE")[1:]) for node in self.nodes]
         self.nodes[0].child.stop(sign=signal.SIGKILL)
         failed = self.pay(lambda sent: sent < 4000)
-        return ["one master dies: requests failed", f"{sum(failed) / len(failed):.0%}",
-                f"its share, {entries[0] / sum(entries):.0%}"]
+        return ["one master dies: failed requests", f"{sum(failed) / len(failed):.0%}",
+                f"its share of the keys, {entries[0] / sum(entries):.0%}"]
 
 
 def rows_of(setup, masters):
     cpu, memory = setup.fill()
-    yield [f"{masters} masters: most CPU us; most bytes of one, for each key",
+    yield [f"{masters} masters: CPU us; bytes per key, highest of any master",
            f"{max(cpu):.1f}; {max(memory):,.0f}", "at most 2,000 bytes" if masters == 1 else "less"]
     if masters == 1:
         (node,) = setup.nodes
         floor = cpu_per_key(node, lambda: send_floor(node.port, FLOOR_KEYS, CONNECTIONS))
-        yield ["CPU, of a pipelined SET NX and SET", f"{cpu[0] / floor:.1f}", f"at most {RATIO_MAX}"]
+        yield ["CPU relative to a pipelined SET NX and SET", f"{cpu[0] / floor:.1f}", f"at most {RATIO_MAX}"]
     if masters == 3:
-        yield ["the fullest of three masters", f"{max(memory) / sum(memory):.1%}", "at most 36%"]
+        yield ["memory share of the fullest of three masters", f"{max(memory) / sum(memory):.1%}",
+               "at most 36%"]
         yield setup.reshard()
         yield setup.kill_master()
 

@@ -202,7 +202,7 @@ def test_replaced_machine_that_returns_does_not_cause_two_leaders(network):
             for other in second, new:
                 drop_datagrams(one, other)
                 drop_datagrams(other, one)
-        clock.sleep(LEASE)  # a lease from before the partition expires
+        clock.sleep(LEASE)  # let any lease from before the partition expire
 
         # Members ignore a name for a while after they have seen two processes use it.
         ends = clock.now() + IGNORED_FOR + 3 * LEASE

@@ -97,7 +97,7 @@ def keep_up(sidecar):
 
 
 def listed(sidecar, state=None, client_key=None, page=2):
-    """Returns the sorted ids of all pages."""
+    """Returns the sorted IDs from all pages of outrider.list()."""
     found, after = [], None
     while True:
         rows = [View(*row) for row in query(sidecar, "SELECT * FROM outrider.list(%s, %s, %s, %s)",
@@ -122,7 +122,8 @@ class Handler:
         self.connection.close()
 
     def wait(self, patient=True):
-        """Waits for the statement's result. Unless `patient`, returns False if a lock holds it up."""
+        """Waits for the statement's result. Unless `patient` is set, returns False if the statement is
+        blocked on a lock."""
         while (state := self.connection.poll()) != psycopg2.extensions.POLL_OK:
             writing = [self.connection] if state == psycopg2.extensions.POLL_WRITE else []
             if any(select.select([self.connection], writing, [], 0.005)) or patient:
@@ -139,10 +140,11 @@ class Handler:
 
 
 def attempt(key, handler, isolation, mark_first, commit, report):
-    """Yields after each of the first three of four steps: claim, two statements, and the transaction's end.
+    """Runs one attempt in four steps: the claim, two statements, and the end of the transaction. Yields
+    between the steps.
 
-    The lease is over at once, so nothing but the mark keeps two attempts apart. A renewal, which is also over
-    at once, comes between the two statements.
+    The key lease expires immediately, so only the mark prevents two attempts from both committing. Between
+    the two statements, the lease is renewed and again expires immediately.
     """
     claim = key.claim(lease=0)
     if claim.result != "claimed":

@@ -1,4 +1,5 @@
-"""Clients that retry each payment with its key until it ends, and record what they are told (audit.py)."""
+"""Clients that retry each payment with the same idempotency key until it has a final result. They
+record every response for audit.py."""
 import asyncio
 import contextlib
 import dataclasses
@@ -42,7 +43,7 @@ async def exchange(port, request):
 
 
 class Payers:
-    """Starts `rate` payments a second, on a thread of its own. The tries of a payment take turns at `ports`.
+    """Starts `rate` payments a second, on a thread of its own. A payment's tries rotate through `ports`.
 
     `declined` is the share of planned declines. `impatient` is the share of clients that abandon their first
     try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
@@ -84,7 +85,8 @@ class Payers:
             self._loop.call_soon_threadsafe(self._start, seconds * number / count)
 
     def finish(self, patience):
-        """Starts no further payment, lets the others retry for `patience` seconds, and returns all."""
+        """Stops starting payments, lets the pending ones retry for `patience` seconds, and returns all
+        payments."""
         self._give_up_at = clock.now() + patience
         self._thread.join()
         return self.payments

@@ -1,4 +1,5 @@
-"""Near peers get fixed receive buffers, so a sidecar holds as many transfers as limits.md says."""
+"""Connections to nearby peers get fixed receive buffers, so a sidecar can hold as many transfers as
+limits.md says."""
 import contextlib
 import http.client
 import os
