@@ -1,4 +1,5 @@
-// Tests measure the cost of an algorithm in CPU time, which does not pass while the machine stalls.
+// Tests measure the cost of an algorithm in CPU time, because CPU time does not advance while the machine
+// stalls.
 #pragma once
 
 #include <chrono>

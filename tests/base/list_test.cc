@@ -62,7 +62,7 @@ TEST(List, AnObjectThatIsAddedAgainMoves) {
     Item one(1);
     Item two(2);
     list.push_back(one);
-    list.push_front(one);  // where it is
+    list.push_front(one);  // already at the front
     list.push_back(two);
     list.push_back(one);
     EXPECT_EQ(numbers(list), (std::vector{2, 1}));

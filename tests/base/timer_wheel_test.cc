@@ -71,7 +71,7 @@ TEST(TimerWheel, ACallbackMayDestroyAndScheduleOthers) {
         wheel.schedule(late, t0);
     };
     wheel.schedule(*victim, t0 + 5ms);
-    wheel.schedule(killer, t0 + 5ms);  // runs first: the last one linked
+    wheel.schedule(killer, t0 + 5ms);  // scheduled last, so runs first
     wheel.advance(t0 + 5ms);
     EXPECT_EQ(victim, nullptr);
     EXPECT_TRUE(late.fired.empty());

@@ -31,7 +31,8 @@ inline std::vector<std::string> lines_of(const LoadResult& result) {
     return lines;
 }
 
-// Returns a file with one listener, one route and one cluster. Each argument has further lines for its table.
+// Returns a file with one listener, one route and one cluster. Each argument contains additional lines for
+// its table.
 inline std::string file_with(std::string_view listener, std::string_view route, std::string_view cluster) {
     std::string out = "[[listener]]\nname = \"in\"\nlisten = \"127.0.0.1:8080\"\n";
     out.append(listener).append("\n[[route]]\nlistener = \"in\"\n").append(route);

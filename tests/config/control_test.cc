@@ -1,4 +1,4 @@
-// A control-plane node's file.
+// Tests the config file of a control-plane node.
 #include <cstdio>
 #include <fstream>
 

@@ -120,7 +120,7 @@ TEST(ConfigDocs, TheKeyTablesAreThoseOfTheDeclarations) {
             << kRegenerate;
         current += updated;
     }
-    // Tables with the same keys need only one marker.
+    // Tables with the same settings need only one marker.
     for (const auto& [path, table] : reference_tables()) {
         EXPECT_NE(current.find(table), std::string::npos)
             << "a config-*.md page needs <!-- keys: " << path << " --> and <!-- end of keys -->";

@@ -22,7 +22,7 @@ std::string cluster(const std::string& name, const std::string& endpoints, const
 
 const std::string kApp = cluster("app", "'127.0.0.1:3000'") + cluster("site", "'site:80'");
 
-// Returns the words that `--allow` needs.
+// Returns the names that `--allow` needs to permit this change.
 std::string lost(const std::string& before, const std::string& after) {
     std::set<std::string> words;
     for (const LostGuardrail& one : lost_guardrails(before + kApp, after + kApp))
@@ -52,8 +52,8 @@ TEST(Guardrails, NoRouteMayTakeRequestsFromCallers) {
              route(),                                                  // removed
              route() + kAdmin,                                         // reordered
              route("match.path = '/admin/users'") + kAdmin + route(),  // shadowed in part
-             route("match.headers.X-Debug = '1'") + kAdmin + route(),  //
-             route("match.host = '*.example'") + kAdmin + route(),     //
+             route("match.headers.X-Debug = '1'") + kAdmin + route(),  // shadowed in part
+             route("match.host = '*.example'") + kAdmin + route(),     // shadowed in part
              route("match.path_prefix = '/'") + kAdmin,                // widened
              route(kWeb + "match.path_prefix = '/admin/'") + route(),  // narrowed
              route(kWeb + "match = { path_prefix = '/admin', methods = ['POST'] }") + route(),
@@ -242,7 +242,7 @@ RouteSettings keyed_route(const std::string& name, MatchSettings match) {
     return out;
 }
 
-// Each route of the one half overlaps each route of the other half.
+// Each route in the first half overlaps each route in the second half.
 TEST(Guardrails, TheBoundOnWorkAdmitsThousandsOfRoutes) {
     Settings before;
     for (int i = 0; i < 3000; ++i) {
@@ -258,7 +258,7 @@ TEST(Guardrails, TheBoundOnWorkAdmitsThousandsOfRoutes) {
     EXPECT_THAT(guardrails_of(weakenings(before, after)), testing::ElementsAre("keys"));
 }
 
-// A request is written as the narrowest match.
+// Each request is represented by the narrowest match that selects it.
 std::vector<MatchSettings> all_requests() {
     std::vector<MatchSettings> out;
     for (const char* const host : {"a.x", "b.x", "y"}) {

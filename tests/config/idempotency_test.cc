@@ -1,4 +1,4 @@
-// [route.idempotency] and [store.NAME]: values, contradictions, what is warned about.
+// Tests the values, conflicts and warnings of [route.idempotency] and [store.NAME].
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -13,11 +13,11 @@ using testing::IsEmpty;
 
 constexpr const char* kMemoryStore = "[store.s]\nkind = \"memory\"\n";
 
-// `lines` of the route, with a store "s" beside it; they begin at line 9.
+// Returns a file with a route and a store named "s". `lines` belong to the route, and start at line 9.
 std::string with_memory(std::string_view lines) {
     return file_with_route("name = \"pay\"\ncluster = \"app\"\n" + std::string(lines)) + kMemoryStore;
 }
-// `keys` of a table that is right otherwise, on line 9.
+// Returns a file whose otherwise valid idempotency table, on line 9, also has the settings in `keys`.
 std::string keyed(std::string_view keys) {
     return with_memory("idempotency = { store = \"s\"" + std::string(keys.empty() ? "" : ", ") +
                        std::string(keys) + " }");
@@ -25,7 +25,7 @@ std::string keyed(std::string_view keys) {
 std::string route_with(std::string_view lines) {
     return with_memory(std::string(lines) + "\n[route.idempotency]\nstore = \"s\"");
 }
-// A store named "s" with these lines, used by a route; they begin at line 15.
+// Returns a file whose route uses a store named "s". `lines` belong to the store, and start at line 15.
 std::string storing(std::string_view lines) {
     return file_with_route(
                "name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\", namespace = \"n\" }") +
@@ -378,7 +378,7 @@ TEST(ConfigIdempotency, TheRouteTimeoutIsRequiredAndBoundsOtherTimeouts) {
                "f.toml:9:11: route[1].timeout: idempotency requires a timeout above 0s, because the timeout "
                "limits how long a request may own its key"},
               {"timeout = \"1x\"", "timeout: '1x'"},
-              {"timeout = \"1ms\"", ""},  // a default is not warned about
+              {"timeout = \"1ms\"", ""},  // defaults cause no warning
               {"timeout = \"2d\"",
                "f.toml:10:1: warning: route[1].idempotency.window: is below the route's timeout (2d)"},
           });
@@ -553,7 +553,7 @@ TEST(ConfigStore, Values) {
             {"url = \"rediss://h\"\nprefix = \"a:\"", ""},
             {"url = \"postgresql://h/db\"", ""},
             {"url = \"host=h\"\nprefix = \"a:\"", "store.s.prefix: applies only to kind = \"redis\""},
-            // An unknown kind gets one error, and its other keys get none.
+            // An unknown kind causes one error. The store's other settings do not cause more.
             {"kind = \"lg\"\npath = \"/k\"\nurl = \"redis://h\"", "store.s.kind: 'lg' is not one of"},
             {"kind = \"memory\"\nmax_memory = \"1MiB\"\nmax_waiting = 1000000", ""},
             {"kind = \"memory\"\nmax_memory = \"1023KiB\"",

@@ -1,4 +1,4 @@
-// [leadership.NAME], leader_guard, and what is made of them.
+// Tests [leadership.NAME], leader_guard, and the settings that are derived from them.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -32,7 +32,7 @@ endpoints = ["127.0.0.1:3000"]
 health = { path = "/healthz" }
 )";
 
-// The right file with one text in it replaced.
+// Returns the valid file kRight, with `text` replaced by `by`.
 std::string but(std::string_view text, std::string_view by) {
     std::string file(kRight);
     file.replace(file.find(text), text.size(), by);

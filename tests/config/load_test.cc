@@ -191,7 +191,7 @@ TEST(ConfigLoad, ARepeatedTableHeaderSuggestsDoubleBracketsOnlyForLists) {
     EXPECT_THAT(reason("[admin]\n[admin]\n"), ::testing::EndsWith("'admin'"));
 }
 
-// The template of all tables in load.cc must not fall behind.
+// Fails if load.cc's template of all tables is missing a table.
 TEST(ConfigLoad, EverySettingHasAKnownTable) {
     const LoadResult full = load_file(std::string(OUTRIDER_CORPUS) + "/full.toml");
     ASSERT_TRUE(full.settings);
@@ -240,7 +240,7 @@ TEST(ConfigLoad, LettersOutsideOfQuotesAreSyntaxErrors) {
                              "a = [\"x\"\u00e4]", "a = \u20ac", "a = \U0001f40e"}) {
         EXPECT_THAT(lines_of(parse_text(text)), ElementsAre(HasSubstr("not valid TOML"))) << text;
     }
-    // In strings and comments they are welcome, and so is a byte order mark.
+    // Non-ASCII letters are allowed in strings and comments, and so is a byte order mark.
     EXPECT_TRUE(
         parse_text("\ufeff# \u00e4\n" + file_with_route("respond = { body = \"\"\"\\\n \u00e4\"\"\" }"))
             .settings);
@@ -347,7 +347,7 @@ TEST(ConfigLoadAtScale, TheSearchForShadowedRoutesIsBounded) {
                 "X-B=\"" + std::to_string(i) + "\"}}\n";
     }
     text.insert(text.find("[[route]]"), "[[listener]]\nname=\"out\"\nlisten=\"127.0.0.1:1\"\n");
-    text.replace(text.find("listener = \"in\""), 15, "listener = \"out\"");  // the first route hides none
+    text.replace(text.find("listener = \"in\""), 15, "listener = \"out\"");  // so it shadows nothing
     const LoadResult result = parse_text(text);
     EXPECT_TRUE(result.settings);
     EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("too many routes to check")));

@@ -1,4 +1,4 @@
-// The address that the registry and gossip announce.
+// Tests which address is announced to the registry and through gossip.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 

@@ -17,7 +17,7 @@ std::string route(const std::string& keys = "") {
     return "[[route]]\nlistener = 'in'\ncluster = 'app'\n" + keys + "\n";
 }
 
-// Returns the errors, one a line.
+// Returns the errors, one per line.
 std::string errors(const std::string& own, const std::string& version,
                    std::optional<Proposal> proposal = {}) {
     const LoadResult joined =

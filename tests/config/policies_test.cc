@@ -1,4 +1,4 @@
-// Retries, limits, faults, health and ejection: values, contradictions, what is warned about.
+// Tests the values, conflicts and warnings of the retry, limit, fault, health check and ejection settings.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -297,7 +297,7 @@ TEST(ConfigPolicies, ContradictionsOnACluster) {
           "warning: cluster[1].channel.connections: has no effect without mode = \"pipelined\""},
          {"channel = { depth = 4 }", "warning: cluster[1].channel.depth: has no effect"},
          {"channel = { stall_timeout = \"2s\" }", "warning: cluster[1].channel.stall_timeout: has no effect"},
-         {"channel = { mode = \"pooled\", connections = 4 }", ""},  // ready to be switched
+         {"channel = { mode = \"pooled\", connections = 4 }", ""},  // eases switching modes
          {"channel = { mode = \"pipelined\", connections = 4 }", ""},
          {"panic_percent = 50", "warning: cluster[1].panic_percent: has no effect"},
          {"panic_percent = 0", ""},
@@ -315,7 +315,8 @@ TEST(ConfigPolicies, ContradictionsOnACluster) {
                     "cluster[1].limits.hold: route 'route-1' times out first, after 1m (timeout)")));
 }
 
-// An invalid value keeps its default. The user did not write that default, so no check uses it.
+// A setting with an invalid value keeps its default. The user did not write that default, so the conflict
+// checks ignore it.
 TEST(ConfigPolicies, InvalidValueIsNotAlsoReportedAsAConflict) {
     check(forwarding, {{"timeout = \"1x\"\nretry = { per_try_timeout = \"10m\" }", "timeout: '1x'"},
                        {"retry = { backoff = { base = \"1x\", max = \"1ms\" } }", "backoff.base: '1x'"},
@@ -332,7 +333,7 @@ TEST(ConfigPolicies, WarnsWhenPerWorkerShareIsBelowOne) {
                            "(runtime.workers): each worker gets at least one, which makes 3 in total"},
                           {"limits = { max_connections = 3 }", ""},
                           {"limits = { max_connections = 0 }", ""}});
-    // How many cores there will be is not known here.
+    // The number of cores is unknown at this point, so there is no warning.
     check(with_cluster, {{"limits = { max_connections = 1 }", ""}});
 }
 

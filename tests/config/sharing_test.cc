@@ -1,4 +1,4 @@
-// [route.batch]: values, contradictions, what is warned about.
+// Tests the values, conflicts and warnings of [route.batch].
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 

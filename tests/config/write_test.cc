@@ -25,7 +25,7 @@ RetrySettings unusual_retry() {
     return retry;
 }
 
-// Every field away from its default.
+// Returns settings in which every field differs from its default.
 Settings unusual_settings() {
     Settings s;
     s.node = {"n.1", "ledger", "fe80::1", "eu-1"};
@@ -160,7 +160,8 @@ TEST(ConfigWrite, EveryKindOfHashKeyAndDiscoveryReadsBack) {
     }
 }
 
-// What has no effect, or no place, beside another value is not written, or it would not read back.
+// A setting that another value makes ineffective or invalid is omitted. Otherwise, the written file would not
+// load back.
 TEST(ConfigWrite, DependentSettingsRoundTrip) {
     for (const char* lines :
          {"retry = {}", "retry = { attempts = 1 }",

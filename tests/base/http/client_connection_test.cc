@@ -1,4 +1,4 @@
-// Bytes in, bytes out: ClientConnection over real sockets, against a server that the test plays itself.
+// Tests ClientConnection over real sockets. The test itself acts as the server.
 #include "base/http1/client_connection.h"
 
 #include <memory>
@@ -23,7 +23,8 @@ class Caller final : public ClientHandler {
     ClientFailure failure;
     int blocked = 0;
     int drained = 0;
-    // Called in place of doing nothing; the connection is the caller's until its end.
+    // Optional hooks that run inside the callbacks. The Caller may use the connection until the exchange
+    // ends.
     std::function<void()> connected, at_head, at_body, at_end, at_failed;
 
     void on_connected() override {
@@ -100,7 +101,7 @@ class ClientConnectionTest : public testing::Test, protected ClientOwner {
         EXPECT_EQ(gone_, opened_) << "the owner is told once";
     }
 
-    // A connection that is open, with the caller bound; the server's end is server().
+    // Opens a connection and binds the caller to it. server() returns the server's end.
     void open(ClientConnection::RequestOptions options = {}, int buffer_bytes = 0) {
         start(uv::local_address(listening_), options);
         if (buffer_bytes != 0) {
@@ -176,9 +177,9 @@ class ClientConnectionTest : public testing::Test, protected ClientOwner {
 
 const std::string kHi = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi";
 
-// ---- a request as its head and body -----------------------------------------------------------------------
+// ---- sending request headers and bodies -------------------------------------------------------------------
 
-// Sends these bytes on as a proxy does, with one additional header.
+// Forwards `request` as a proxy would, with one additional header.
 void forward(ClientStream& stream, std::string_view request, std::span<const std::string_view> body,
              std::span<const Field> trailers) {
     ParserScratch scratch;
@@ -310,7 +311,7 @@ TEST_F(ClientConnectionRealTime, AnIdleConnectionClosesAfterItsTimeout) {
     EXPECT_EQ(idle_, 1);
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------
+// ---- closed connections -----------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, EofBeforeTheResponseIsAReset) {
     open();
@@ -504,7 +505,7 @@ TEST_F(ClientConnectionTest, AnAddressThatCannotBeConnectedToIsRefusedFromTheLoo
 }
 
 TEST_F(ClientConnectionRealTime, AConnectionThatIsNotAcceptedTimesOut) {
-    // A listener whose queue is full lets further connections wait.
+    // Further connections wait while a listener's accept queue is full.
     const int full = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     const uv::SocketAddress any = *uv::SocketAddress::parse("127.0.0.1", 0);
     ASSERT_EQ(::bind(full, any.raw(), any.size()), 0);
@@ -643,7 +644,7 @@ TEST_F(ClientConnectionTest, AResponseWhileTheRequestIsStillQueuedIsNotReused) {
     EXPECT_EQ(idle_, 0);
 }
 
-// ---- a caller that goes away ------------------------------------------------------------------------------
+// ---- abandoned requests -----------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, AbandonIsSafeFromEveryCallback) {
     const auto abandon = [&] { connection_->abandon(); };

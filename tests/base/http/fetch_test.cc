@@ -1,4 +1,4 @@
-// http::fetch() over real sockets, against a server that the test plays itself.
+// Tests http::fetch() over real sockets. The test itself acts as the server.
 #include "base/http2/fetch.h"
 
 #include <memory>

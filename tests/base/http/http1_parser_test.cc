@@ -13,7 +13,7 @@
 namespace outrider::http::http1_parser_test {
 namespace {
 
-// What a parser made of some bytes, however they were cut.
+// The result of parsing some bytes. It must not depend on how the bytes were split.
 struct Seen {
     std::string kind;  // "ok", or the error's status
     std::string method, target, authority, path;
@@ -52,7 +52,7 @@ Seen run(const std::string& bytes, const Feed& feed, const std::vector<std::size
     std::size_t begin = 0;
     for (std::size_t i = 0; i <= cuts.size(); ++i) {
         const std::size_t end = i < cuts.size() ? cuts[i] : bytes.size();
-        // A buffer of its own, so that nothing can be read beyond the piece unnoticed by the sanitizers.
+        // Copy each piece into its own buffer, so that the sanitizers detect a read past its end.
         const std::string piece = bytes.substr(begin, end - begin);
         std::size_t at = 0;
         for (;;) {
@@ -302,7 +302,7 @@ TEST(Http1Request, LimitsHaveTheirOwnStatuses) {
     for (int i = 0; i < 10; ++i)
         many += "X: 1\r\n";
     EXPECT_EQ(whole(many + "\r\n", feed).kind, "431");
-    // The limit itself still passes.
+    // Headers that are exactly at the limit are accepted.
     const std::string fits = get + "X: " + std::string(4096 - get.size() - 7, 'a') + "\r\n\r\n";
     EXPECT_EQ(fits.size(), 4096u);
     EXPECT_EQ(whole(fits, feed).kind, "ok");
@@ -320,7 +320,8 @@ TEST(Http1Request, ChunkFramingFloodsAreCut) {
     const std::string extension = request_with("Transfer-Encoding: chunked\r\n",
                                                "1;" + std::string(8 << 20, 'e') + "\r\nx\r\n0\r\n\r\n");
     EXPECT_EQ(whole(extension).kind, "400");
-    // What comes behind does not make it good, in one read or in two.
+    // A large chunk after the oversized extension does not make it acceptable, whether the request arrives in
+    // one read or in two.
     const std::string late =
         request_with("Transfer-Encoding: chunked\r\n", "5000;" + std::string(66 << 10, 'e') + "\r\n" +
                                                            std::string(0x5000, 'x') + "\r\n0\r\n\r\n");
@@ -377,7 +378,8 @@ TEST(Http1Request, ConnectionHeaderDropsEveryLineOfANamedHeaderOnce) {
     EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}, {"X-A", "1"}, {"X-BB", "4"}}));
 }
 
-// Returns the CPU time for a 1 MiB request with `fields` headers, whose Connection fills the rest.
+// Returns the CPU time to parse a 1 MiB request that has `fields` short headers and one Connection header
+// that fills the remaining space.
 std::chrono::duration<double> time_for_connection_options(int fields) {
     std::string head = "GET / HTTP/1.1\r\nHost: a\r\n";
     for (int i = 0; i < fields; ++i)

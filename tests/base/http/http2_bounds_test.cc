@@ -18,7 +18,7 @@ FrameMonitor behind_preface() {
     return watch;
 }
 
-// How many empty frames a copy of the watch lets pass.
+// Returns how many empty frames a copy of `watch` accepts before it returns `until`.
 int frames_allowed(FrameMonitor watch, Instant now, FloodAction until = FloodAction::kDrain) {
     for (int count = 0;; ++count) {
         watch.read(std::string(9, '\0'), now);

@@ -13,7 +13,8 @@ using namespace std::chrono_literals;
 
 constexpr Instant kStart{1h};
 
-// Forwards one window in two halves that lie `took` apart, and grants what the window then asks for.
+// Forwards one window of data in two halves, `took` apart, and grows the window to the size that it then
+// requests.
 std::uint32_t after_a_window(ReceiveWindow& window, Duration took, Duration round_trip) {
     const std::uint32_t half = window.size() / 2;
     EXPECT_EQ(window.on_forwarded(half, kStart, round_trip), window.size());
@@ -29,7 +30,7 @@ TEST(InitialWindow, NarrowsOnlyWhenManyStreamsWaitAndMemoryIsShort) {
     EXPECT_EQ(window.size(), InitialWindow::kNarrow);
 }
 
-// nghttp2 remembers each SETTINGS until its acknowledgement, so a silent peer must not get more of them.
+// nghttp2 keeps each SETTINGS frame until it is acknowledged, so a silent peer must not be sent more of them.
 TEST(InitialWindow, WidensAfterACalmSecondAndAnAcknowledgement) {
     InitialWindow window;
     window.update(kStart, {.held_streams = 8, .memory_is_short = true});

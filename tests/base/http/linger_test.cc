@@ -1,4 +1,4 @@
-// Tests with explicit time how long a server discards an upload after its response.
+// Tests how long a server keeps discarding an upload after it has responded. Time is passed in explicitly.
 #include "base/http/linger.h"
 
 #include <gtest/gtest.h>

@@ -44,7 +44,7 @@ TEST(FieldId, KnowsEveryNameInAnyCase) {
     }
 }
 
-// Every single changed, missing or additional token byte makes it another header.
+// Changing, removing or adding any single token byte must turn a known name into a different header.
 TEST(FieldId, RejectsNearMissesOfKnownNames) {
     const std::string token = "!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
     for (const auto& [name, id] : kNames) {

@@ -1,4 +1,4 @@
-// Bytes in, bytes out: ServerConnection over real sockets.
+// Tests ServerConnection over real sockets.
 #include "base/http1/server_connection.h"
 
 #include <random>
@@ -12,7 +12,7 @@ namespace {
 // A script that leaves the response to the test.
 const Hook kWait = [](ScriptedExchange&) {};
 
-// A message whose last bytes never come.
+// Returns the message without its last two bytes.
 std::string cut(const std::string& message) {
     return message.substr(0, message.size() - 2);
 }
@@ -329,7 +329,7 @@ TEST_F(ServerConnectionTest, ARequestBehindABlockedResponseWaits) {
     ASSERT_TRUE(until([&] { return connection().idle() && has_story("/big") && connection().blocked(); }));
     client().send(get("/stream"));
     settle();
-    EXPECT_FALSE(has_story("/stream"));  // not begun while what is owed already is not taken
+    EXPECT_FALSE(has_story("/stream"));  // the earlier response is unread
     client().start_reading();
     ASSERT_TRUE(until([&] { return client().got("\r\n0\r\n\r\n"); }));
     EXPECT_EQ(produced_, 1'000'000u);
@@ -348,7 +348,7 @@ TEST_F(ServerConnectionTest, ARequestBehindAPendingOneThatClosesIsNeverStarted) 
     EXPECT_EQ(story("/b").aborts, 0);
 }
 
-// ---- what is no request -----------------------------------------------------------------------------------
+// ---- malformed requests -----------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, GoodRequestsAreServedBeforeTheBadOne) {
     scripts_["/slow"].request = kWait;
@@ -564,14 +564,14 @@ TEST_F(ServerConnectionTest, ReportsAFinWhileReadsAreDisabled) {
     ASSERT_TRUE(wait_for("/p"));
     client().half_close();
     ASSERT_TRUE(until([&] { return story("/p").fins != 0; }));
-    // Only reading shows whether the body is whole.
+    // The connection has to resume reading to find out whether the body is complete.
     ASSERT_NE(live("/p"), nullptr);
     run_.in_event([&] { live("/p")->client.read_enable_request(); });
     EXPECT_TRUE(until([&] { return client().over() && closed(); }));
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kClientGone);
 }
 
-// ---- a client that goes away ------------------------------------------------------------------------------
+// ---- client disconnects -----------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, AResetBeforeAndBetweenRequestsIsQuiet) {
     connect();
@@ -650,8 +650,7 @@ TEST_F(ServerConnectionRealTime, AResetWhileLingeringIsQuiet) {
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-// ---- responses that precede the request's end
-// ---------------------------------------------------------------
+// ---- responses sent before the request is complete --------------------------------------------------------
 
 TEST_F(ServerConnectionTest, AnEarlyResponseIsDeliveredAndTheRestIsNeverReadAsARequest) {
     scripts_["/p"].request = [](ScriptedExchange& e) { e.respond(413, "no"); };
@@ -681,7 +680,7 @@ TEST_F(ServerConnectionTest, AResponseThatBeginsEarlyClosesEvenIfTheRequestCompl
 TEST_F(ServerConnectionTest, AClientThatNeverClosesIsDisconnected) {
     connect();
     EXPECT_EQ(all_until_close(get("/a", "Connection: close\r\n")), closing("GET /a"));
-    EXPECT_TRUE(until([&] { return closed(); }));  // after the lingering's 2 s
+    EXPECT_TRUE(until([&] { return closed(); }));  // after lingering for 2 s
 }
 
 TEST_F(ServerConnectionTest, AResponseFromWithinEveryCallbackIsSafe) {
@@ -808,7 +807,7 @@ TEST_F(ServerConnectionTest, BytesBehindAnUpgradeBelongToTheTunnel) {
     const std::string expected = kSwitched + "echo:" + get("/inside");
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_EQ(client().take(), expected);
-    // Back-pressure holds in the tunnel as well.
+    // Back-pressure also applies in the tunnel.
     run_.in_event([&] { live("/t")->client.read_disable_request(); });
     EXPECT_FALSE(connection().reading());
     run_.in_event([&] { live("/t")->client.read_enable_request(); });

@@ -80,8 +80,8 @@ class ScriptedExchange final : public RequestHandler {
 
 using Hook = std::function<void(ScriptedExchange&)>;
 
-// Scripts the exchanges with one target. By default, a complete request gets 200 with "METHOD target" and its
-// body.
+// Defines how the exchanges for one request target behave. By default, a complete request gets a 200 response
+// that contains "METHOD target" and the request's body.
 struct Script {
     Hook request;
     Hook body;  // after each piece

@@ -9,7 +9,7 @@ namespace {
 
 using Match = NamedService::Match;
 
-// Returns the result and the headers that stay.
+// Returns the result and the remaining headers.
 std::pair<NamedService, std::string> take(const std::string& fields, std::string_view own_service) {
     const std::string text = "\r\n" + fields;
     StoredHead kept;

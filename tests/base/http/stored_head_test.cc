@@ -46,7 +46,8 @@ TEST(StoredHead, TakesAnEmptyReasonAndNoHeaders) {
     EXPECT_EQ(kept.head().field_count, 0u);
 }
 
-// A record of a shared store is not believed: nothing of it may end a line or frame a message.
+// Records from a shared store are untrusted. They must not be able to inject a line break or change the
+// message framing.
 TEST(StoredHead, RefusesAMalformedHead) {
     for (const std::string_view text :
          {"", "OK", "OK\r\nX-A: 1", "OK\r\nX-A 1\r\n", "OK\r\n: 1\r\n", "OK\r\nX A: 1\r\n",

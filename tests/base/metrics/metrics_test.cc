@@ -21,7 +21,7 @@ using ::testing::Not;
 constexpr auto kText = ExpositionFormat::kText;
 constexpr auto kOpen = ExpositionFormat::kOpenMetrics;
 
-// A strict reader of the OpenMetrics 1.0.0 grammar as far as we use it; returns the first fault.
+// A strict checker for the subset of OpenMetrics 1.0.0 that Outrider uses. It returns the first error.
 class OpenMetricsChecker {
   public:
     std::string check(const std::string& text) {

@@ -19,7 +19,7 @@ int option(int fd, int level, int name) {
     return value;
 }
 
-// A client that vanished sends neither FIN nor reset: only the kernel's questions find it out.
+// A client that has vanished sends neither FIN nor RST, so only TCP keepalive probes can detect it.
 TEST(ListeningSocket, AcceptedConnectionsUseTcpKeepalive) {
     const http::test::TcpPair pair = http::test::tcp_pair();
     EXPECT_NE(option(pair.ours, SOL_SOCKET, SO_KEEPALIVE), 0);
@@ -30,8 +30,8 @@ TEST(ListeningSocket, AcceptedConnectionsUseTcpKeepalive) {
     ::close(pair.theirs);
 }
 
-// Takes CAP_NET_ADMIN from this thread while it lives. A sidecar does not have it, but tests often run as
-// root.
+// Drops CAP_NET_ADMIN from this thread for the object's lifetime. A sidecar does not have that capability,
+// but tests often run as root.
 class WithoutNetAdmin {
   public:
     WithoutNetAdmin() {
@@ -47,7 +47,7 @@ class WithoutNetAdmin {
     std::array<__user_cap_data_struct, _LINUX_CAPABILITY_U32S_3> original_{};
 };
 
-// A SYN that is dropped gets no reply, so a timeout means no.
+// A dropped SYN gets no reply, so a timeout counts as a failure to connect.
 bool can_connect(const SocketAddress& address) {
     const int fd = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     const timeval timeout{.tv_sec = 0, .tv_usec = 100'000};

@@ -114,7 +114,7 @@ DnsServer::~DnsServer() {
     close(stop_);
 }
 
-// The kernel picks the UDP port; another process may hold the same TCP port, so several tries.
+// The kernel picks the UDP port. Another process may be using the same TCP port, so this tries several times.
 void DnsServer::open_sockets() {
     for (int i = 0; i < 20; ++i) {
         udp_ = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
@@ -155,7 +155,7 @@ void DnsServer::serve_datagram() const {
     const std::string reply =
         make_dns_response(zone_, std::string(bytes, static_cast<std::size_t>(got)), false);
     if (reply.empty()) return;
-    // A client that has gone away is no concern of the server's.
+    // Ignore errors: the client may already be gone.
     (void)sendto(udp_, reply.data(), reply.size(), 0, reinterpret_cast<sockaddr*>(&peer), size);
 }
 

@@ -37,7 +37,7 @@ struct DnsReply {
         kNotFound,
         kServerFailure,  // SERVFAIL
         kSilent,         // no packet at all
-        // Sends bytes that are no DNS message.
+        // Sends bytes that are not a DNS message.
         kNoise,
         // Sends a valid header and question, and a record that claims more bytes than follow.
         kCutRecord,

@@ -25,7 +25,8 @@ struct Alarm final : FineTimer {
 
 class FineTimersTest : public testing::Test {
   protected:
-    // A wheel that is an hour ahead fires nothing, so only the descriptor can fire a timer.
+    // Advances the timer wheel by an hour, so that it fires nothing and only the file descriptor can fire a
+    // timer.
     void stop_the_wheel() { run_.loop().timers().advance(read_clock() + 1h); }
 
     http::test::LoopRun run_;
@@ -62,7 +63,8 @@ TEST_F(FineTimersTest, ACallbackMayCancelDestroyAndScheduleTimers) {
 }
 
 TEST_F(FineTimersTest, ATimerFiresWithoutAFreeDescriptor) {
-    // UBSan needs a pipe when it first meets a type, so it meets them all before the limit.
+    // UBSan needs a pipe the first time that it checks a type, so use all the types before lowering the
+    // descriptor limit.
     FineTimers other_timers(run_.loop());
     Alarm other_alarm;
     other_timers.schedule(other_alarm, 1h);

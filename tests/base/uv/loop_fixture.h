@@ -67,8 +67,8 @@ class LoopRun {
         EXPECT_TRUE(until([&] { return done; }));
     }
 
-    // Runs the loop for some turns, so that everything happens that needs no time to pass. Each turn wakes
-    // the loop through the kernel, after the events that were already ready.
+    // Runs the loop for several iterations, so that all work finishes that does not wait for a timer. Each
+    // iteration wakes the loop through the kernel, after the events that were already ready.
     void settle(int turns = 20) {
         for (int i = 0; i < turns; ++i)
             in_event([] {});

@@ -1,4 +1,4 @@
-// Small writes wait for the turn's end, and nothing overtakes or loses them.
+// Tests that small writes are deferred to the end of the loop iteration, without being reordered or lost.
 #include <functional>
 #include <list>
 
@@ -9,7 +9,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// Nothing reads the peer's socket but the test, so the test sees exactly when bytes leave.
+// Only the test reads the peer's socket, so it sees exactly when bytes are sent.
 struct Stream final : TcpStream {
     explicit Stream(http::test::LoopRun& owner) : TcpStream(owner.loop()), run(owner) {
         EXPECT_TRUE(adopt(sockets.ours));
@@ -26,7 +26,7 @@ struct Stream final : TcpStream {
     void on_blocked() override { was_blocked = true; }
     void on_closed() override { closed = true; }
 
-    // Writes in an event of its own, within the current turn.
+    // Writes in a separate event, within the current loop iteration.
     void say(std::string_view text) {
         const Loop::Event event(loop());
         write_copy(text);
@@ -36,7 +36,7 @@ struct Stream final : TcpStream {
         const ssize_t size = ::recv(sockets.theirs, bytes.data(), bytes.size(), MSG_DONTWAIT);
         return bytes.substr(0, size > 0 ? static_cast<std::size_t>(size) : 0);
     }
-    // Waits for `size` bytes, without a turn of the loop.
+    // Waits for `size` bytes without running the loop.
     std::string await(std::size_t size) const {
         const timeval limit{20, 0};
         ::setsockopt(sockets.theirs, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof limit);
@@ -55,7 +55,7 @@ struct Stream final : TcpStream {
 
 class Outbox : public ::testing::Test {
   protected:
-    // In its very first turn a loop defers nothing.
+    // A loop does not defer writes in its first iteration, so run that iteration now.
     void SetUp() override { run.settle(1); }
 
     http::test::LoopRun run;
@@ -107,7 +107,7 @@ TEST_F(Outbox, OutputIsFlushedBeforeShutdownAndClose) {
 }
 
 TEST_F(Outbox, OutputLeavesBeforeItsStreamGetsInput) {
-    // Both streams are read in one turn, and the first writes to the second.
+    // Both streams are read in one loop iteration, and the first writes to the second.
     int reads = 0;
     const auto prepare = [&](Stream& self, Stream& second) {
         self.when_read = [&reads, &self, &second] {

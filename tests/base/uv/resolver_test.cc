@@ -20,7 +20,7 @@ using test::kTypeAaaa;
 using Kind = DnsReply::Kind;
 using Strings = std::vector<std::string>;
 
-// A loop, a server with a zone, a resolver that asks only that server.
+// Provides a loop, a DNS server with a zone, and a resolver that queries only that server.
 class ResolverTest : public testing::Test {
   protected:
     ResolverTest() { EXPECT_EQ(uv_loop_init(&loop_), 0); }
@@ -30,8 +30,8 @@ class ResolverTest : public testing::Test {
         EXPECT_EQ(uv_loop_close(&loop_), 0) << "no handle may be left";
     }
 
-    // Tests in which silence is the point use a short timeout; a loaded machine must not cause one
-    // elsewhere.
+    // Only tests that expect a silent server use a short timeout. The default is long, so that other tests do
+    // not time out on a busy machine.
     void serve(DnsZone zone, Duration timeout = 2s) {
         server_.emplace(std::move(zone));
         use({.servers = {server_->address()}, .timeout = timeout});
@@ -46,8 +46,7 @@ class ResolverTest : public testing::Test {
         return wait([&](auto callback) { resolver_->resolve_addresses(name, std::move(callback)); });
     }
 
-    // Runs the loop until nothing is left to do: that it returns shows that an idle resolver holds
-    // no loop.
+    // Runs the loop until it has nothing left to do. This would hang if an idle resolver kept the loop alive.
     template <typename Start>
     Resolution wait(Start start) {
         std::optional<Resolution> result;
@@ -149,7 +148,8 @@ TEST_F(ResolverTest, SilenceIsATimeout) {
 TEST_F(ResolverTest, AMalformedResponseIsAFailure) {
     serve({{{"noise.test", kTypeA}, {Kind::kNoise, {}}}, {{"noise.test", kTypeAaaa}, {Kind::kNoise, {}}}},
           50ms);
-    // 1.18 ignores what has no matching id and times out, 1.34 refuses what does not parse.
+    // c-ares 1.18 ignores a response without a matching ID and times out. Version 1.34 rejects it as
+    // malformed.
     EXPECT_THAT(outcome(addresses("noise.test")), testing::AnyOf("timeout", "malformed response"));
 }
 

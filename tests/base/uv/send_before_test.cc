@@ -1,4 +1,4 @@
-// A stream reads the clock right before its system call.
+// Tests that a stream checks its send deadline right before the system call.
 #include "tests/base/uv/loop_fixture.h"
 
 namespace outrider::uv::send_before_test {

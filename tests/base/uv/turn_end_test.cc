@@ -1,4 +1,4 @@
-// What is done once at the end of a turn, and sockets that a library reads itself.
+// Tests hooks that run once at the end of a loop iteration, and sockets that a library reads itself.
 #include <array>
 #include <functional>
 #include <memory>
@@ -19,7 +19,8 @@ struct Hook final : TurnEnd {
     std::function<void()> run;
 };
 
-// A hook that runs does not end the poll that follows.
+// Like LoopRun::until(), but keeps waking the loop, because running a hook does not wake the poll that
+// follows it.
 bool soon(LoopRun& run, const std::function<bool()>& holds) {
     return run.until([&] {
         run.loop().post([] {});
@@ -51,7 +52,7 @@ TEST(TurnEnd, HookAddedByATimerRunsWithoutAnotherEvent) {
     bool ran = false;
     Hook hook([&] {
         ran = true;
-        run.loop().post([] {});  // the test sees it after the poll
+        run.loop().post([] {});  // wakes the following poll
     });
     run.in_event(
         [&] { run.loop().after(std::chrono::milliseconds(1), [&] { run.loop().add_turn_end(hook); }); });

@@ -1,4 +1,4 @@
-// A loop that has fallen behind counts the input that waits in its sockets.
+// Tests that a loop that has fallen behind accounts for the unread input in its sockets.
 #include <deque>
 
 #include "tests/base/uv/loop_fixture.h"
@@ -39,7 +39,8 @@ class UnreadInput : public ::testing::Test {
         return stream;
     }
 
-    // Makes all streams ready in one turn. `evict` runs when the budget first needs it.
+    // Makes all streams readable in one loop iteration. `evict` runs the first time that the budget needs to
+    // evict.
     void read_all(const std::function<void()>& evict) {
         bool called = false;
         run.loop().set_evictor([&] {
@@ -55,7 +56,7 @@ class UnreadInput : public ::testing::Test {
         EXPECT_TRUE(called);
     }
 
-    // This budget could fill in no time, so the first read makes a measurement due.
+    // The budget is so small that the first read triggers a measurement.
     Budget::Shared shared{/*memory_bytes=*/1, /*worker_count=*/1};
     http::test::LoopRun run;
     Budget& budget = run.loop().budget();

@@ -21,7 +21,8 @@ std::string hex(std::string_view bytes) {
     return out;
 }
 
-// A segment as the log writes it: records after synced() say that all before was durable.
+// Builds a segment as the log would write it. Records added after synced() state that everything before them
+// was durable.
 struct Segment {
     explicit Segment(std::uint64_t segment_id = 2) {
         header = {.log_id = 0x1112131415161718, .segment_id = segment_id, .first_index = {100}};
@@ -50,7 +51,7 @@ struct Segment {
     std::vector<std::uint32_t> durables;
 };
 
-// Three batches, the last of them not proven to be synced by anything behind it.
+// Returns a segment with three batches. No later record proves that the last batch was synced.
 Segment three_batches() {
     Segment segment;
     for (int batch = 0; batch < 3; ++batch) {
@@ -77,7 +78,7 @@ Reading read(const Segment& segment, std::string_view bytes, bool last = true) {
     return out;
 }
 
-// How many records lie whole below `size`, and where the last of them ends.
+// Returns how many complete records fit in the first `size` bytes, and sets `end` to the end of the last one.
 std::size_t whole_records(const Segment& segment, std::uint64_t size, std::uint64_t& end) {
     std::size_t n = 0;
     end = kSegmentHeaderBytes;
@@ -251,14 +252,14 @@ TEST(WalSegmentReader, AnEmptySegmentEndsWhereItBegins) {
 
 TEST(WalSegmentReader, ARecordFromAnotherSegmentIsInvalid) {
     const Segment segment = three_batches();
-    Segment other(3);  // what another file with the same records held at the same offsets
+    Segment other(3);  // same records, different segment
     other.add(1, "");
     other.add(2, "seven b");
     std::string bytes = segment.bytes;
     bytes.replace(segment.offsets[1], 32, other.bytes, segment.offsets[1], 32);
     EXPECT_EQ(read(segment, bytes).end.offset, segment.offsets[1]);
 
-    bytes = segment.bytes;  // the same record one place further
+    bytes = segment.bytes;  // same record, different offset
     bytes.replace(segment.offsets[5], 32, segment.bytes, segment.offsets[1], 32);
     EXPECT_EQ(read(segment, bytes).end.offset, segment.offsets[5]);
 }
@@ -266,7 +267,7 @@ TEST(WalSegmentReader, ARecordFromAnotherSegmentIsInvalid) {
 TEST(WalSegmentReader, RecordsInsideAPayloadDoNotTurnATornTailIntoCorruption) {
     Segment segment;
     segment.add(1, "first");
-    segment.add(1, three_batches().bytes);  // ids and all
+    segment.add(1, three_batches().bytes);  // includes valid IDs
     std::string bytes = segment.bytes;
     bytes[segment.offsets[0] + 25] ^= 1;
     EXPECT_EQ(read(segment, bytes).end.kind, Kind::kTorn);

@@ -41,7 +41,7 @@ class WalOnDisk : public testing::Test {
     std::string directory;
 };
 
-// Runs `body` in a process of its own; what it writes to the descriptor arrives at the one that is returned.
+// Runs `body` in a child process. What `body` writes to its file descriptor can be read from `output`.
 struct Child {
     explicit Child(const std::function<void(int)>& body) {
         std::array<int, 2> ends{};
@@ -59,7 +59,7 @@ struct Child {
         if (id > 0) kill();
         ::close(output);
     }
-    // Its lock is free only when it is gone for good.
+    // Waits for the child to exit, because its lock is not released until then.
     void kill() {
         ::kill(id, SIGKILL);
         ::waitpid(id, nullptr, 0);
@@ -132,7 +132,7 @@ TEST_F(WalOnDisk, ADirectoryThatCannotBeUsedIsNamed) {
 
 TEST_F(WalOnDisk, KilledWritersLoseNothingThatTheyConfirmed) {
     Random random(7);
-    std::uint64_t confirmed = 1;  // records below
+    std::uint64_t confirmed = 1;  // first unconfirmed index
     for (int round = 0; round < 20; ++round) {
         Child child([this](int out) {
             auto log = open();

@@ -151,7 +151,7 @@ void VirtualDisk::power_loss() {
         for (const auto& [path, inode] : *names)
             inodes.insert(inode.get());
     }
-    // By name, so that a seed does the same in every process.
+    // Iterate in name order, so that a seed has the same effect in every process.
     for (const auto* names : {&names_, &disk_names_}) {
         for (const auto& [path, inode] : *names) {
             if (inodes.erase(inode.get()) == 0) continue;

@@ -29,7 +29,7 @@ namespace outrider::wal {
 
 class VirtualDisk final : public FileSystem {
   public:
-    // Each member N makes one of N calls fail. With 0, no call fails.
+    // A value of N makes one in N calls fail. 0 disables the fault.
     struct Faults {
         std::uint64_t short_write = 0;
         std::uint64_t write_error = 0;

@@ -1,12 +1,14 @@
-// Histories of a log on a disk that lies as disks do (virtual_disk.h), each from a seed.
+// Runs random operations on a log whose disk fails like a real one (virtual_disk.h). Each history comes from
+// a seed.
 //
-// Held here, after every end of the process and of the machine, between and within the log's operations:
-//   * the log opens, whatever unsynced bytes, sectors and names survived
-//   * every confirmed record that was not released is there, unchanged and in its place
-//   * nothing else is there, apart from a beginning of what was appended and not confirmed
-//   * what open() delivers stays
+// The process or the machine crashes between and within the log's operations. After each crash, the test
+// checks that:
+//   * the log opens, whichever unsynced bytes, sectors and file names survived
+//   * every confirmed record that was not released is present, unchanged and at its index
+//   * the only other records are a prefix of those that were appended but not confirmed
+//   * the records that open() delivers are not lost later
 //
-// OUTRIDER_WAL_SEEDS=100000 wal_test --gtest_filter=WalCrash.*     more of them
+// To run more seeds: OUTRIDER_WAL_SEEDS=100000 wal_test --gtest_filter=WalCrash.*
 #include <algorithm>
 #include <cstdlib>
 #include <string>
@@ -42,7 +44,7 @@ class History {
             step();
     }
     std::uint64_t torn = 0;
-    std::uint64_t lost = 0;  // unconfirmed records that a crash took
+    std::uint64_t lost = 0;  // unconfirmed, lost in crashes
 
   private:
     void step() {
@@ -97,7 +99,7 @@ class History {
             ASSERT_EQ(log_->next_index().value, next.value + batch.size());
         } else {
             ASSERT_EQ(log_->next_index(), next);
-            if (!log_->failed() && !disk_.dead()) return;  // it must never be seen
+            if (!log_->failed() && !disk_.dead()) return;  // rejected, so must never appear
         }
         records_.insert(records_.end(), payloads.begin(), payloads.end());
     }
@@ -183,10 +185,10 @@ class History {
     WalOptions options_;
     VirtualDisk::Faults faults_;
     std::unique_ptr<Wal> log_;
-    std::vector<std::string> records_;  // record i is at i - 1; those that may be there
-    std::uint64_t confirmed_ = 1;       // records below must be there
-    std::uint64_t released_ = 1;        // asked for
-    std::uint64_t first_ = 1;           // done
+    std::vector<std::string> records_;  // possibly stored; 1-based log indexes
+    std::uint64_t confirmed_ = 1;       // lower indexes must survive
+    std::uint64_t released_ = 1;        // release requested below this
+    std::uint64_t first_ = 1;           // release completed below this
     std::uint64_t written_ = 0;
 };
 
@@ -203,7 +205,7 @@ TEST(WalCrash, NoConfirmedRecordIsLostAndNoneIsInvented) {
         lost += history.lost;
         if (HasFatalFailure()) return;
     }
-    // That the disk did its worst.
+    // Check that the disk really did tear and lose writes.
     EXPECT_GT(torn, seeds / 4);
     EXPECT_GT(lost, seeds);
 }

@@ -49,7 +49,7 @@ void put_synced(Wal& log, std::string_view payload) {
     ASSERT_TRUE(synced) << synced.error();
 }
 
-// Records of 1,000 bytes: four fit into a segment.
+// Returns the payload for a record of 1,000 bytes. Four such records fit in a segment.
 std::string kilobyte(int i) {
     std::string out = fmt::format("{:04}", i);
     out.resize(976, '.');
@@ -253,7 +253,7 @@ TEST(Wal, AfterAFailedSyncNothingIsConfirmedUntilItIsOpenedAgain) {
 }
 
 TEST(Wal, RecordsDeliveredAfterAFailedSyncAreDurable) {
-    // The pages that the failed sync left clean show a record that the disk has never got.
+    // A failed sync marks its pages clean, so the page cache can show a record that never reached the disk.
     int shown = 0;
     for (std::uint64_t seed = 0; seed < 50; ++seed) {
         VirtualDisk disk(seed);
@@ -338,7 +338,7 @@ TEST(Wal, TheDirectoryIsLockedExclusively) {
               "write-ahead log: d is in use by another log; two processes must not share a log");
 }
 
-// A log of three segments with records 1-4, 5-8 and 9, each changed in one way.
+// Provides a log of three segments, with records 1-4, 5-8 and 9. Each test damages it in a different way.
 class WalDamage : public testing::Test {
   protected:
     WalDamage() {
@@ -435,7 +435,7 @@ constexpr WalOptions kSkipping{.segment_bytes = 4096, .preallocate_bytes = 0, .s
 TEST_F(WalDamage, BitFlipLosesAtMostOneRecordAndIsReportedUntilTheFileIsMoved) {
     const std::vector<std::string> all = open(disk).records;
     for (const int index : {1, 9}) {
-        // The step is odd, so that it meets each byte of a word.
+        // The step is odd, so that it hits every byte position within a word.
         for (std::size_t at = 0; at < disk.read(path(index)).size(); at += at < 80 ? 1 : 13) {
             SCOPED_TRACE(fmt::format("segment {}, offset {}", index, at));
             VirtualDisk copy(2);
@@ -482,7 +482,7 @@ TEST_F(WalDamage, AnInterruptedWriteIsNoDamage) {
     }
 }
 
-// A client knows the seeds that a zeroed header would yield, and may know where its payload lies.
+// A client can compute the checksum seeds of a zeroed header, and may know the offset of its payload.
 TEST(Wal, APayloadThatImitatesARecordIsNeverDelivered) {
     const std::string zeros(kSegmentHeaderBytes + kRecordHeaderBytes, '\0');
     std::string payload(2 * record_bytes(6), '\0');

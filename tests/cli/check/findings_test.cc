@@ -1,4 +1,4 @@
-// integration/kubernetes/test_check.py plants the faults in a real cluster.
+// integration/kubernetes/test_check.py tests these misconfigurations in a real cluster.
 #include "cli/check/findings.h"
 
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-// Tests the layouts that `outrider inject` takes, a plain injection, and a second one.
+// Tests the manifest layouts that `outrider inject` accepts, a plain injection, and injecting twice.
 #include "tests/cli/inject/injection.h"
 
 namespace outrider::cli::injection {
@@ -16,7 +16,7 @@ std::string own_file(const std::string& listen, const std::string& upstream, con
            upstream + "']\nhealth = {}\n[[route]]\nname = 'r'\nlistener = 'in'\ncluster = 'app'\n" + rest;
 }
 
-// This is the output of the version whose sidecar always read the ConfigMap outrider.
+// The output of an older version, whose sidecar always read the ConfigMap named "outrider".
 const std::string kOldSidecar = R"(initContainers:
   - name: outrider
     image: mine/outrider:0.0.9
@@ -499,7 +499,7 @@ TEST(InjectConfig, OtherOptionsNeedTheirLinesInTheFile) {
     EXPECT_TRUE(unseen.says("new pods will not become ready") && unseen.says("leader_guard = \"shop\""))
         << unseen.notes;
     EXPECT_EQ(unseen.variable("OUTRIDER_GUARD")["value"], "shop");
-    // The options were checked once, so an update of the image needs no ConfigMap.
+    // The first injection checked the options, so updating the image does not need the ConfigMap.
     EXPECT_TRUE(inject(out.objects[0].dump(), {.image = "a:2"}).ok());
 }
 

@@ -20,7 +20,8 @@ inline std::string replaced(std::string text, const std::string& from, const std
     return text;
 }
 
-// Each argument has whole lines without indentation, for the container, the pod and the Deployment's spec.
+// Each argument contains whole, unindented lines, which are added to the container, the pod and the
+// Deployment's spec, respectively.
 inline std::string deployment(const std::string& container = "ports: [{ containerPort: 8000 }]",
                               const std::string& pod = "", const std::string& spec = "") {
     const auto lines = [](const std::string& text, std::size_t columns) {
@@ -63,7 +64,7 @@ inline Json yaml(const std::string& text) {
 #define EXPECT_VALUE(value, text) EXPECT_TRUE(same_value(value, yaml(text))) << (value).dump()
 #define EXPECT_PART(text, part) EXPECT_PRED_FORMAT2(testing::IsSubstring, part, text)
 
-// Most tests are not about keys, so they run with --no-keys.
+// Most tests are not about idempotency keys, so they run with --no-keys.
 inline InjectOptions with_choice_of_keys(InjectOptions options) {
     options.no_keys = options.keys_secret.empty();
     return options;
@@ -74,7 +75,8 @@ inline std::string refusal(const std::string& text, const InjectOptions& options
     return result ? "no refusal" : result.error().message;
 }
 
-// Injects, and checks what holds for each input: the file loads, and another injection changes nothing.
+// Runs the injection, and checks two properties that every output must have: the config file loads, and a
+// second injection changes nothing.
 struct Output {
     explicit Output(const std::string& input, const InjectOptions& options = {}) {
         const Result<Injected> result = inject(input, with_choice_of_keys(options));

@@ -239,7 +239,7 @@ TEST(InjectFence, EditedFileMustMakeEachPathExactlyOnce) {
 
 TEST(InjectChanges, ARouteThatInheritsReexecuteAlsoInheritsUpstreamDeduplicates) {
     const std::string app = "\n[[route]]\nname = 'app'\nidempotency.on_unknown = 'reexecute'\n";
-    // Output would refuse the warning that `reexecute` alone deserves.
+    // `reexecute` on its own causes a warning, which Output would reject, so this calls inject() directly.
     const auto deduplicates = [&](const std::string& own,
                                   const std::string& of_app = "upstream_deduplicates = true") {
         const Result<Injected> result =
@@ -323,7 +323,7 @@ TEST(InjectChanges, AnErrorNamesItsLineInTheUsersFile) {
     EXPECT_PART(refusal(shop(), changing("\n[[cluster]]\nname = 'app'\n[cluster.limits]\nhold = 'long'")),
                 "shop.toml:5:8: ");
 
-    // The merge moves `app` behind the two routes without a name.
+    // The merge moves `app` after the two unnamed routes.
     const std::string app = "[[route]]\nname = 'app'\n";
     const std::string other = "[[route]]\nlistener = 'inbound'\ncluster = 'app'\nmatch.path = '/a'\n";
     const std::string mistake = "timeout = 'long'\n";

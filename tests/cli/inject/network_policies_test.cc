@@ -1,4 +1,4 @@
-// Tests that `outrider inject` admits the same clients to the sidecar as to the application, and no others.
+// Tests that `outrider inject` admits the same clients to the sidecar as to the service, and no others.
 #include "tests/cli/inject/injection.h"
 
 namespace outrider::cli::injection {

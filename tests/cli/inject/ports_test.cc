@@ -1,4 +1,4 @@
-// Tests how `outrider inject` finds the application's port, and what it does to Services.
+// Tests how `outrider inject` finds the service's port, and how it changes Kubernetes Services.
 #include "tests/cli/inject/injection.h"
 
 namespace outrider::cli::injection {

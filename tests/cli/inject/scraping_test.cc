@@ -1,10 +1,11 @@
-// Tests which requests `outrider inject --leader` keeps in their pod for Prometheus.
+// Tests which Prometheus scrapes `outrider inject --leader` serves in the local pod instead of sending them
+// to the leader.
 #include "tests/cli/inject/injection.h"
 
 namespace outrider::cli::injection {
 namespace {
 
-// Returns the paths of the routes without a guard, one behind the other.
+// Returns the concatenated paths of the routes that come before the first route with leader_guard.
 std::string local_paths(const std::string& text, const InjectOptions& options = {.leader = true}) {
     const Output out(text, options);
     std::string paths;

@@ -10,7 +10,7 @@
 namespace outrider::cli::yaml_editor_test {
 namespace {
 
-// Returns `text`, changed to the values of the YAML text `wanted`, or the error.
+// Rewrites `text` to have the values of the YAML string `wanted`. Returns the result or the error.
 std::string rewritten(const std::string& text, const std::string& wanted) {
     const auto read = read_yaml(wanted);
     std::vector<Json> documents;

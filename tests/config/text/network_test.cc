@@ -1,4 +1,4 @@
-// Tests which peers a network holds.
+// Tests which peer addresses belong to a network.
 #include "config/text/network.h"
 
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-// libpq's connection strings: what /config shows of them, and that no error shows a password.
+// Tests libpq connection strings: how /config shows them, and that errors never contain a password.
 #include "config/text/postgres_url.h"
 
 #include <string>

@@ -1,4 +1,4 @@
-// The URL of a Redis store: its grammar, and that its password is shown nowhere.
+// Tests the grammar of a Redis store's URL, and that its password is never shown.
 #include "config/text/redis_url.h"
 
 #include <gmock/gmock.h>
@@ -61,7 +61,7 @@ TEST(RedisUrl, AcceptsValidUrls) {
               "redis-sentinel://:***@a:26379,[::1]:1/m/2");
 }
 
-// "leak" stands where a password is, or could be meant to be.
+// The word "leak" appears wherever a password is, or might have been intended.
 TEST(RedisUrl, ErrorsDoNotQuoteTheUrl) {
     const Row rows[] = {
         {"", "is not the URL of a Redis (redis://[user:password@]host[:6379][/db]"},

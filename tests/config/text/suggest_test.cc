@@ -36,7 +36,7 @@ TEST(DidYouMean, KnowsTheSettingNamesOfOtherProxies) {
 
 TEST(DidYouMean, BoundsTheNumberOfComparisons) {
     std::vector<std::string> known(kComparedMax - 1, "zzzzzz");
-    known.insert(known.begin(), 1000, "of another length");  // not even looked at
+    known.insert(known.begin(), 1000, "of another length");  // skipped without a comparison
     known.emplace_back("listen");
     EXPECT_EQ(did_you_mean("lisetn", known), " (did you mean 'listen'?)");
     known.insert(known.begin(), "zzzzzz");

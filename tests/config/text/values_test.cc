@@ -1,4 +1,4 @@
-// Every key's grammar and range, one row each.
+// Tests the syntax and range of every setting, with one row per case.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -279,7 +279,7 @@ TEST(ConfigValues, OfARoutesRanges) {
 }
 
 TEST(ConfigValues, AHashKeyWithoutAHashingBalancerIsWarnedAbout) {
-    // Once for itself, and not as an error.
+    // The setting gets exactly one diagnostic, which is a warning and not an error.
     const LoadResult result = parse_text(file_with_cluster("endpoints = [\"a:80\"]\nhash_key = \"source\""));
     EXPECT_TRUE(result.settings);
     EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("warning: cluster[1].hash_key: has no effect")));

@@ -41,7 +41,8 @@ TEST(Variables, ADiagnosticQuotesTheStringAsItIsWritten) {
                 testing::StartsWith("f:3:10: listener[1].listen: '127.0.0.1:${PORT}' has an invalid port"));
 }
 
-// Each string of each example in turn gets a variable, with values that the grammars take apart.
+// Replaces each string in each example with a variable, one at a time. The values are chosen so that the
+// settings' parsers split them into parts.
 TEST(Variables, DiagnosticsNeverLeakPartOfAValue) {
     const std::regex literal(R"re(= \[?"([^"\n]*)")re");
     const std::vector<std::string> values{"qzqzq",
@@ -54,7 +55,7 @@ TEST(Variables, DiagnosticsNeverLeakPartOfAValue) {
                                           "it's 'qzq' and qzq' qzq",
                                           std::string(70, '/') + "qzqzqzqzqzqzqzq qzq"};
     std::set<std::string> tried;
-    // The set gives each file system the same order.
+    // The set sorts the files, so that the order is the same on every file system.
     const std::filesystem::recursive_directory_iterator folder(OUTRIDER_EXAMPLES);
     const std::set<std::filesystem::directory_entry> examples(begin(folder), end(folder));
     for (const auto& entry : examples) {
