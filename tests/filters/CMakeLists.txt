@@ -1,5 +1,5 @@
 outrider_test(filters_test outrider_filters LONG *Simulation.*)
-# These tests simulate hours, which takes seconds when they are optimised.
+# These tests simulate hours, which takes seconds when they are optimized.
 set_source_files_properties(retry/retry_budget_test.cc PROPERTIES COMPILE_OPTIONS -O2
                             SKIP_PRECOMPILE_HEADERS ON)
 add_subdirectory(idempotency/rules)

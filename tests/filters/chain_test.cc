@@ -1,4 +1,4 @@
-// Which filters a route's exchanges pass.
+// Tests which filters a route's requests pass through.
 #include <bit>
 #include <functional>
 

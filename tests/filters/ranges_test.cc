@@ -1,4 +1,4 @@
-// Which cluster a request with [route.ranges] goes to, and what it must not share.
+// Tests which cluster a request with [route.ranges] goes to, and which requests must not share a batch.
 #include <string>
 #include <vector>
 
@@ -35,7 +35,7 @@ class RangesFilter : public testing::Test {
     void by(config::Selector key) {
         one_.route.ranges = config::RangesSettings{std::move(key), {"", "b", "c", "d"}, {0, 1, 0, 2}};
     }
-    // The index of the cluster, or why there is none.
+    // Returns the index of the chosen cluster, or the reason for the rejection.
     std::string choice(const std::string& target, const std::string& fields = "") {
         const FilterStatus result = one_.ask(*filter_, "GET " + target + " HTTP/1.1\r\nHost: h\r\n" + fields);
         if (const auto* refuse = std::get_if<Refuse>(&result)) return std::string(refuse->detail);
@@ -52,7 +52,7 @@ TEST_F(RangesFilter, ByAHeader) {
     EXPECT_EQ(one_.context.range, 1u);
     EXPECT_EQ(choice("/", "X-Account: c7\r\n"), "0");
     EXPECT_EQ(one_.context.range, 2u);
-    EXPECT_EQ(choice("/", "X-Account: %64\r\n"), "0");  // a field has no escapes
+    EXPECT_EQ(choice("/", "X-Account: %64\r\n"), "0");  // headers are not percent-decoded
     const std::string lacks = "The request is missing the header X-Account, which this route requires.";
     EXPECT_EQ(choice("/"), lacks);
     EXPECT_EQ(choice("/", "X-Account:\r\n"), lacks);
@@ -61,7 +61,7 @@ TEST_F(RangesFilter, ByAHeader) {
 
 TEST_F(RangesFilter, AForgedHeaderDoesNotChooseTheRange) {
     by({Kind::kHeader, "X-Forwarded-Host"});
-    EXPECT_EQ(choice("/", "X-Forwarded-Host: b\r\n"), "2");  // by the Host, "h"
+    EXPECT_EQ(choice("/", "X-Forwarded-Host: b\r\n"), "2");  // uses the Host, "h"
     one_.listener.trust_forwarded = true;
     EXPECT_EQ(choice("/", "X-Forwarded-Host: b\r\n"), "1");
 }
@@ -91,7 +91,7 @@ TEST_F(RangesFilter, ByASegmentOfThePathInAnySpelling) {
 }
 
 TEST_F(RangesFilter, RequestsThatDifferInTheHeaderShareNothing) {
-    by({Kind::kHeader, "Via"});  // a batch disregards it
+    by({Kind::kHeader, "Via"});  // batching normally ignores Via
     one_.route.batch = config::BatchSettings{.path = "/bulk"};
     const auto group_of = [&](const std::string& value) {
         const std::string fields = " HTTP/1.1\r\nHost: h\r\nVia: " + value + "\r\n";

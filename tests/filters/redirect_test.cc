@@ -1,4 +1,4 @@
-// Where a redirect leads: what it keeps of the request.
+// Tests which parts of the request a redirect keeps in its target.
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::redirect_test {

@@ -1,5 +1,5 @@
-// Which requests are traced, and what the upstream gets to know of it. What traceparent holds otherwise is
-// integration/proxy/http1/test_framing_roundtrip.py's.
+// Tests which requests are traced, and what the upstream is told about that.
+// integration/proxy/http1/test_framing_roundtrip.py tests the other contents of traceparent.
 #include <gtest/gtest.h>
 
 #include "tests/filters/filter_fixture.h"
@@ -58,7 +58,7 @@ TEST_F(Traces, ANewTraceIsSampledByItsId) {
     int traced = 0;
     for (int i = 0; i < 4000; ++i) {
         const std::string sent = ask("");
-        // The last 56 bits, compared with 0.75 of their range.
+        // The decision compares the last 56 bits of the trace ID with 75% of their range.
         const bool drawn = std::stoull(sent.substr(21, 14), nullptr, 16) >= std::uint64_t{3} << 54;
         EXPECT_EQ(trace() != nullptr, drawn);
         EXPECT_EQ(sent.substr(53), drawn ? "01" : "00");

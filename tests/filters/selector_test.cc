@@ -1,4 +1,4 @@
-// Tests which value a selector reads, and which requests an identity keeps apart.
+// Tests which value a selector reads, and which requests an identity distinguishes.
 #include "filters/selector.h"
 
 #include <set>

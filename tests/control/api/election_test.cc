@@ -1,4 +1,5 @@
-// A withdrawal may arrive at any time after its call has ended. It must never take a lock from its holder.
+// A withdrawal may arrive at any time after its call has ended. It must never take a lock away from its
+// holder.
 #include "control/api/election.h"
 
 #include <gtest/gtest.h>

@@ -23,7 +23,7 @@ namespace {
 using Json = nlohmann::json;
 using namespace std::chrono_literals;
 
-// Maps a path and a request to the reason why outrider's response differs from etcd's.
+// Maps a path and a request to the reason why Outrider's response differs from etcd's.
 const std::map<std::pair<std::string, std::string>, std::string> kDifferences{
     {{"/v3/kv/range", R"({"key":"_-8="})"}, "URL-safe base64 is accepted"},
     {{"/v3/kv/range", R"({"key":"YQ"})"}, "base64 without padding is accepted"},
@@ -33,7 +33,7 @@ const std::map<std::pair<std::string, std::string>, std::string> kDifferences{
     {{"/v3/kv/compaction", "{}"}, "etcd compacts at revision 0, once; here there is nothing below 1"},
 };
 
-// A fake single node. It applies each command at once, and its clock stands still.
+// A fake single node. It applies each command immediately, and its clock never advances.
 class Member {
   public:
     // Returns the response. For a streaming call, the messages are appended to `stream`.
@@ -173,7 +173,7 @@ class Member {
     std::map<std::uint64_t, std::int64_t> watches_;
 };
 
-// Replaces each cluster-specific value by "*", so that only its presence is compared.
+// Replaces each cluster-specific value with "*", so that only its presence is compared.
 void normalise(Json& value) {
     static const std::set<std::string> kOwn{"cluster_id", "member_id", "raft_term",  "raftTerm",
                                             "raftIndex",  "leader",    "dbSize",     "dbSizeInUse",

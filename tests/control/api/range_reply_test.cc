@@ -18,7 +18,7 @@ using store::test::put;
 constexpr Identity kMember{1, 2, 3};
 constexpr RangeReply::Limits kSmallSteps{.step_keys = 3, .piece_bytes = 200};
 
-// Lets protobuf encode the whole response at once.
+// Encodes the whole response in one step with protobuf.
 std::string at_once(const store::Store& store, const store::RangeRequest& request, Encoding encoding) {
     v3::RangeResponse message;
     write_header(kMember, store.revision(), *message.mutable_header());

@@ -50,8 +50,8 @@ ALL = "\0"
 
 
 def exchanges():
-    """(path, body, options): body an object, a string as it is, or None; options: method, lines (of a
-    stream)."""
+    """Yields (path, body, options). The body is a JSON object, a string to send verbatim, or None. The
+    options are `method`, and `lines`, the number of lines to read from a stream."""
     kv = "/v3/kv/"
     # Puts.
     yield kv + "put", put("foo", "bar"), {}
@@ -195,7 +195,7 @@ def exchanges():
     yield kv + "range", key("l", "m"), {}
     yield kv + "lease/revoke", {"ID": 7}, {}
     yield "/v3/lease/revoke", {}, {}
-    # Watches of what has been.
+    # Watches that start at a past revision.
 
     def watch(name, end=None, lines=2, **more):
         return "/v3/watch", {"create_request": key(name, end, **more)}, {"lines": lines}
@@ -227,7 +227,7 @@ def exchanges():
     yield txn, {"success": [{"request_range": key("foo", revision=5)}]}, {}
     yield watch("foo", start_revision=5)
     yield watch("foo", start_revision=6, prev_kv=True)
-    # Maintenance and membership, the errors that do not depend on the cluster.
+    # Maintenance and membership calls, including the errors that do not depend on the cluster.
     yield "/v3/maintenance/status", {}, {}
     yield "/v3/maintenance/hash", {}, {}
     yield "/v3/maintenance/defragment", {}, {}
@@ -238,10 +238,10 @@ def exchanges():
     yield "/v3/cluster/member/remove", {"ID": 1}, {}
     yield "/v3/cluster/member/update", {"ID": 1, "peerURLs": ["http://127.0.0.1:1"]}, {}
     yield "/v3/cluster/member/promote", {"ID": 1}, {}
-    # Credentials where there are no users.
+    # Authentication against a cluster that has no users.
     yield "/v3/auth/authenticate", {"name": "root", "password": "secret"}, {}
     yield "/v3/auth/authenticate", {}, {}
-    # Base64 may be cut into lines, as by MIME's encoders; other blanks are wrong.
+    # Base64 may contain line breaks, as MIME encoders produce them. Other whitespace is invalid.
     for name in ("Zm9v\n", "\r\nZ\nm9v", "Zm8\n=", "\n", "Zm9v ", "Zm9v\t"):
         yield kv + "range", {"key": name}, {}
     yield kv + "range", {"unknown": 1, "key": "Zm9v\n"}, {}
@@ -263,7 +263,7 @@ def ask(port, path, body, options):
         reply = [json.loads(response.readline()) for _ in range(lines)]
     else:
         raw = response.read().decode()
-        # After an error's body this gateway writes trailers as text.
+        # etcd's gateway writes trailers as plain text after an error's body, so cut them off.
         raw = raw.split("Grpc-Trailer-", 1)[0]
         kind = response.headers.get("Content-Type", "")
         reply = json.loads(raw) if kind.startswith("application/json") else raw
@@ -291,7 +291,7 @@ def record(etcd):
         try:
             if not any("ready to serve client requests" in line for line in server.stderr):
                 sys.exit("etcd does not serve")
-            # Or it would wait for its reader.
+            # Keep reading stderr, or etcd would block once the pipe is full.
             threading.Thread(target=server.stderr.read, daemon=True).start()
             responses = []
             for path, body, options in exchanges():

@@ -63,7 +63,7 @@ TEST(Session, MalformedSessionHeadersAreRefused) {
         EXPECT_NE(refusal(call, one, one).find("apply only to put"), std::string::npos);
 }
 
-// The store treats a command of session 0 as having no session, so each retry would take effect again.
+// The store treats a command with session 0 as having no session, so each retry would take effect again.
 TEST(Session, InvalidNameIsTreatedAsAClosedSession) {
     const std::string name = std::to_string(session_name({0}, kCluster));
     EXPECT_EQ(refusal(Call::kPut, {name}, {"1"}).substr(0, 3), "404");

@@ -64,7 +64,7 @@ TEST(Attempts, DecidesEachAttemptResult) {
         EXPECT_EQ(decide(row.end, Effect::kRead), row.otherwise);
         EXPECT_EQ(endpoint_at_fault(row.end), row.at_fault);
         EXPECT_EQ(without_effect(row.end), row.without_effect);
-        // A write goes elsewhere only when it is certain that nothing happened.
+        // A write fails over to another endpoint only if the attempt certainly had no effect.
         if (decide(row.end, Effect::kOnce) == kFailover) {
             EXPECT_TRUE(without_effect(row.end));
         }
@@ -112,7 +112,7 @@ TEST(Attempts, DecidesEachAttemptResultInASession) {
     }
 }
 
-// A member's message may go on behind the text that is judged.
+// A member may append details to the message, so the decision must be based on the error field.
 TEST(Attempts, AFullStoresRefusalIsJudgedByItsErrorAndNotByItsMessage) {
     const api::HttpResponse response = api::refuse_no_space(Bytes{1 << 20});
     const v3::Refusal refusal = refusal_from(response.status, response.body);

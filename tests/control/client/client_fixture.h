@@ -65,7 +65,7 @@ class Bench {
         return said ? *said : Reply<Response>{};
     }
 
-    // Retries the call until it succeeds. Use this for a test's setup.
+    // Retries the call until it succeeds. Use this for test setup.
     template <typename Request>
     Reply<typename Rpc<Request>::Response> must(const Request& request) {
         auto reply = call(request, {.timeout = 15s, .repeatable = true});
@@ -90,7 +90,7 @@ class Bench {
     std::unique_ptr<Client> client;
 };
 
-// Watches a prefix, applies the updates to `state`, and checks that they come once and in order.
+// Watches a prefix, applies the updates to `state`, and checks that they arrive exactly once and in order.
 class Observed {
   public:
     Observed(Bench& bench, const std::string& prefix, WatchCursor::First first = WatchCursor::First::kState,

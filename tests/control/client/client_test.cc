@@ -1,4 +1,5 @@
-// The client against real etcd-servers: one, and three of which some are killed, stopped and started.
+// Tests the client against real etcd servers: a single server, and a cluster of three whose members are
+// killed, paused and restarted.
 #include <set>
 
 #include <poll.h>
@@ -11,7 +12,7 @@ namespace {
 
 using namespace test;
 
-// One server and one cluster for all tests of this file that leave them as they were.
+// Returns a single-member cluster, which is shared by the tests that do not disrupt it.
 ServerCluster& one() {
     static ServerCluster cluster(1);
     return cluster;
@@ -129,7 +130,7 @@ TEST(Client, NoCallbackFiresAfterCancelOrDestruction) {
     client->call(get("x"), {}, [&](const Reply<v3::RangeResponse>&) { ++told; });
     client->call(get("x"), {}, [&](const Reply<v3::RangeResponse>&) {
         ++told;
-        client.reset();  // from within a callback, with another call behind it
+        client.reset();  // another call is still pending
     });
     client->call(get("x"), {}, [&](const Reply<v3::RangeResponse>&) { told += 100; });
     ASSERT_TRUE(run.until([&] { return told == 2; }));
@@ -187,8 +188,8 @@ TEST(Client, AfterATimeoutNewCallsGetANewConnectionAndEarlierOnesKeepTheirs) {
     ::close(listening);
 }
 
-// Members get SIGKILL and SIGSTOP during writes. Acknowledged writes exist, writes reported as not done do
-// not, and none is applied twice.
+// Members get SIGKILL and SIGSTOP during writes. Acknowledged writes must exist, writes that were reported as
+// failed must not exist, and no write may be applied twice.
 TEST(Client, WriteOutcomesAreAccurateWhileMembersCrashAndFreeze) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
@@ -205,7 +206,7 @@ TEST(Client, WriteOutcomesAreAccurateWhileMembersCrashAndFreeze) {
     int n = 0;
     for (const bool kill : {true, false}) {
         const std::size_t victim = bench.current(cluster);
-        // Some are in flight when it happens.
+        // Some of these writes are in flight when the member is killed or paused.
         int outstanding = 0;
         bench.run.in_event([&] {
             for (int i = 0; i < 50; ++i, ++n) {

@@ -32,7 +32,7 @@ TEST(EndpointPicker, FailsOverAndDoesNotFailBack) {
     picker.failed(first, t0);
     const std::size_t second = picker.pick(t0).index;
     EXPECT_NE(second, first);
-    EXPECT_EQ(picker.pick(t0 + 10s).index, second);  // the first has rested, and the second works
+    EXPECT_EQ(picker.pick(t0 + 10s).index, second);  // the first's backoff has ended
 }
 
 TEST(EndpointPicker, FailsOverEvenIfTheNextCallComesAfterTheBackoff) {
@@ -90,7 +90,7 @@ TEST(EndpointPicker, BackoffGrowsToItsCapAndResetsOnSuccess) {
     EXPECT_LE(picker.pick(now).not_before, now + kBackoff.first);
 }
 
-// pick() avoids tried endpoints, and endpoints in backoff, whenever it has an alternative.
+// pick() avoids endpoints that were already tried or are in backoff, whenever it has an alternative.
 TEST(EndpointPicker, HoldsItsInvariantsInAnyOrderOfEvents) {
     Random random(7);
     for (int round = 0; round < 200; ++round) {

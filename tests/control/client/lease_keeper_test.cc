@@ -17,7 +17,7 @@ TEST(LeaseKeeper, RenewsAtAThirdAndExpiresCountedFromTheSending) {
     EXPECT_EQ(keeper.next_renewal(), t0 + 3s);
     EXPECT_EQ(keeper.expires(), t0 + 9s);
     keeper.renewal_sent(t0 + 3s);
-    EXPECT_EQ(keeper.next_renewal(), t0 + 6s);  // unless this one is acknowledged
+    EXPECT_EQ(keeper.next_renewal(), t0 + 6s);  // unless this renewal is acknowledged
     keeper.renewal_acked(t0 + 3s, 9s, t0 + 5s);
     EXPECT_EQ(keeper.expires(), t0 + 12s);  // not t0 + 14 s
     EXPECT_EQ(keeper.next_renewal(), t0 + 6s);
@@ -28,7 +28,7 @@ TEST(LeaseKeeper, RenewsAtAThirdAndExpiresCountedFromTheSending) {
 TEST(LeaseKeeper, ALateResponseDoesNotReviveAnExpiredLease) {
     LeaseKeeper keeper(t0, 9s);
     keeper.renewal_sent(t0 + 8s);
-    keeper.renewal_acked(t0 + 8s, 9s, t0 + 9s);  // as late as the end
+    keeper.renewal_acked(t0 + 8s, 9s, t0 + 9s);  // arrives exactly at expiry
     EXPECT_EQ(keeper.observe(t0 + 9s), LeaseKeeper::State::kExpired);
     EXPECT_EQ(keeper.next_renewal(), Instant::max());
     EXPECT_LE(keeper.next_action(), t0 + 9s) << "the owner must wake up, and report the loss";
@@ -63,7 +63,8 @@ TEST(LeaseKeeper, TriesAgainSoonAfterAFailure) {
     EXPECT_EQ(brief.next_renewal(), t0 + LeaseKeeper::kRetryMin);
 }
 
-// The server counts from when it handles a request. With any network delay, the keeper's expiry comes first.
+// The server starts the TTL when it handles a request, so the keeper's expiry comes first for any network
+// delay.
 TEST(LeaseKeeper, ExpiresNoLaterThanOnTheServer) {
     Random random(11);
     const auto up_to = [&](Duration most) {
@@ -72,7 +73,7 @@ TEST(LeaseKeeper, ExpiresNoLaterThanOnTheServer) {
     };
     for (int round = 0; round < 500; ++round) {
         const Duration ttl = 1s + up_to(9s);
-        Instant server_expires = t0 + up_to(ttl / 2) + ttl;  // the grant took a while to arrive
+        Instant server_expires = t0 + up_to(ttl / 2) + ttl;  // includes the grant's network delay
         LeaseKeeper keeper(t0, ttl);
         struct Response {
             Instant sent, arrives;
@@ -96,7 +97,7 @@ TEST(LeaseKeeper, ExpiresNoLaterThanOnTheServer) {
             }
             if (keeper.next_renewal() <= now) {
                 keeper.renewal_sent(now);
-                if (random.below(4) == 0) continue;  // lost on the way
+                if (random.below(4) == 0) continue;  // the renewal is lost
                 const Instant handled = now + up_to(ttl / 2);
                 const bool known = handled < server_expires;
                 if (known) server_expires = std::max(server_expires, handled + ttl);

@@ -31,7 +31,7 @@ TEST(Sessions, ClientAndServerAgreeOnSupportedCalls) {
                         v3::MemberAddRequest, v3::SessionOpenRequest, v3::SessionCloseRequest>();
 }
 
-// ---- against a script ----
+// ---- against a scripted server ----
 
 const std::string kDone = RefusingServer::http("200 OK", R"({"header":{"revision":"7"}})");
 
@@ -47,10 +47,12 @@ std::string no_leader() {
     return RefusingServer::no_leader();
 }
 
-// Responds with the given texts in turn. Opening a session returns the number of its turn.
+// Runs a server that sends the given responses in order. By default, a session's ID is the number of the
+// request that opened it.
 class OnceScript : public ::testing::Test {
   protected:
-    // Of writes and, when `sessions` names any, of what opens them.
+    // `writes` are the responses to writes, and `sessions` the responses to requests that open a session.
+    // Requests succeed once their list is used up.
     void serve(std::vector<std::string> writes, std::vector<std::string> sessions = {}) {
         server_ = std::make_unique<ScriptedServer>(
             [this, writes = std::move(writes), sessions = std::move(sessions)](
@@ -78,7 +80,8 @@ class OnceScript : public ::testing::Test {
         EXPECT_TRUE(run_.until([&] { return said.has_value(); }));
         return said.value_or(Reply<v3::PutResponse>{});
     }
-    // "open", or "session/sequence" of a write, in the order they came.
+    // Returns the requests in arrival order: "open" for opening a session, and "session/sequence" for a
+    // write.
     std::vector<std::string> sent() {
         std::vector<std::string> out;
         for (const std::string& head : server_->heads()) {
@@ -92,7 +95,7 @@ class OnceScript : public ::testing::Test {
     using Sent = std::vector<std::string>;
 
     http::test::LoopRun run_;
-    std::size_t opened_ = 0;  // the server's
+    std::size_t opened_ = 0;  // used by the server
     std::size_t written_ = 0;
     std::unique_ptr<ScriptedServer> server_;
     std::unique_ptr<Client> client_;
@@ -308,8 +311,8 @@ TEST(Once, ConcurrentWritesTakeEffectInTheOrderOfTheirCalls) {
     EXPECT_EQ(bench.must(get("once/many")).body.kvs(0).version(), 200);
 }
 
-// The key's version counts unguarded puts while members are killed and stopped. Each put succeeds and is
-// applied once.
+// The key's version counts the unconditional puts while members are killed and paused. Each put must succeed
+// and be applied once.
 TEST(Once, EachWriteCountsOnceWhileMembersAreKilledAndStopped) {
     if (!on_outrider()) GTEST_SKIP() << "etcd has no sessions";
     ServerCluster cluster(3);

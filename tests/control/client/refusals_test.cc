@@ -53,7 +53,7 @@ TEST_F(Refusals, RefusedWriteStaysRefusedAfterAnotherAttempt) {
     EXPECT_EQ(server_->requests(), 1);
 }
 
-// When the refusal comes at once, it is asked again and again until the deadline.
+// A write that is rejected immediately is retried until the deadline.
 TEST_F(Refusals, AWriteThatIsRefusedAtOnceIsTriedAgain) {
     serve(RefusingServer::no_leader(), 0ms, 200ms);
     const auto reply = call(put("x", "y"), 500ms);
@@ -62,7 +62,7 @@ TEST_F(Refusals, AWriteThatIsRefusedAtOnceIsTriedAgain) {
     EXPECT_GT(server_->requests(), 1);
 }
 
-// The server stands for a balancer whose first connection leads to a node that is cut off. Calls overlap, so
+// The server simulates a load balancer whose first connection leads to a partitioned node. Calls overlap, so
 // that connection is never idle.
 TEST_F(Refusals, AfterNoLeaderANewConnectionReachesAnotherNodeOfTheBalancer) {
     std::thread::id first_connection;
@@ -110,7 +110,8 @@ TEST_F(Refusals, TimeoutIsReportedInPreferenceToAConnectFailure) {
     EXPECT_EQ(call(put("x", "y"), 500ms).outcome, Outcome::kUnknown);
 }
 
-// RFC 9110 section 15.6.2: it does not know the method, so it did not do it.
+// RFC 9110 section 15.6.2: a 501 means that the server does not support the method, so the write did not
+// happen.
 TEST_F(Refusals, AServerThatDoesNotKnowTheMethodDidNotWrite) {
     serve(RefusingServer::http("501 Unsupported method", "<p>no</p>"), 0ms, 200ms);
     const auto reply = call(put("x", "y"), 2s);

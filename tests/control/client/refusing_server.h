@@ -49,7 +49,7 @@ class RefusingServer {
     std::condition_variable told_;
     bool over_ = false;
 
-    // The server's threads use the other members, so it is declared last and stops first.
+    // Declared last so that it stops first: its threads use the other members.
     ScriptedServer server_;
 };
 

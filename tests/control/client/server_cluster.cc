@@ -124,7 +124,7 @@ void ServerCluster::launch(Member& member) {
     member.output = ends[0];
 }
 
-// False: it ended before it served.
+// Returns false if the member exits before it is ready.
 bool ServerCluster::wait_ready(Member& member) {
     std::string said;
     char buffer[4096];

@@ -1,8 +1,8 @@
 // Runs a real control plane for a test. Each member is a process with its own directory and free loopback
 // ports.
 //
-// The members are Debian's etcd-server. If the environment variable OUTRIDER_CONTROL names outrider's
-// program, they are nodes of outrider instead.
+// The members are Debian's etcd-server. If the environment variable OUTRIDER_CONTROL holds the path of the
+// `outrider` program, they are Outrider control-plane nodes instead.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +17,7 @@ namespace outrider::client::test {
 
 class ServerCluster {
   public:
-    // Starts `size` members, and waits until each says that it serves.
+    // Starts `size` members, and waits until each reports that it is ready.
     explicit ServerCluster(std::size_t size);
     ~ServerCluster();
     ServerCluster(const ServerCluster&) = delete;
@@ -31,7 +31,7 @@ class ServerCluster {
     // Sends SIGKILL, and waits until the process is gone.
     void kill(std::size_t member);
 
-    // Starts a killed member with its old data, and waits until it serves.
+    // Starts a killed member with its old data, and waits until it is ready.
     void start(std::size_t member);
 
     // Sends SIGSTOP, and waits until the process has stopped.
@@ -47,7 +47,7 @@ class ServerCluster {
         pid_t pid = -1;
         int output = -1;
 
-        // Once the member serves, this thread copies its output to `log`. Read `log` only after the join.
+        // Once the member is ready, this thread copies its output to `log`. Read `log` only after the join.
         std::thread reader;
         std::string log;
     };
@@ -57,7 +57,7 @@ class ServerCluster {
     bool wait_ready(Member& member);
     void end(Member& member);
 
-    // The text that a member prints once it serves.
+    // The message that a member prints once it is ready.
     std::string ready_;
 
     std::filesystem::path directory_;

@@ -70,7 +70,7 @@ WatchCursor::Options prefix_options() {
     return options;
 }
 
-// A cursor that has read @5 and watches.
+// A cursor that has read the state at revision 5 and is now watching.
 struct Watching {
     Log log;
     WatchCursor cursor;
@@ -140,7 +140,7 @@ TEST(WatchCursor, ResumesAfterTheLastEventAndDropsDuplicates) {
     ASSERT_EQ(w.cursor.want(), Want::kCheck);
     ASSERT_TRUE(w.cursor.on_read(page(7, {}), w.log.deliver()).ok());
     EXPECT_EQ(w.cursor.watch_request().create_request().start_revision(), 8);
-    add(events, "a3", 8);  // with the two that were delivered
+    add(events, "a3", 8);  // also repeats two delivered events
     ASSERT_TRUE(w.say(events));
     EXPECT_EQ(w.log.take(), Texts{"@8 +a38"});
 }
@@ -153,7 +153,7 @@ TEST(WatchCursor, WithholdsAnIncompleteRevision) {
     add(first, "a1", 7);
     ASSERT_TRUE(w.say(first));
     EXPECT_EQ(w.log.take(), Texts{"@6 +a16"});
-    w.cursor.on_disconnected();  // the rest of 7 is lost: both parts come again
+    w.cursor.on_disconnected();  // revision 7 is resent whole
     ASSERT_TRUE(w.cursor.on_read(page(8, {}), w.log.deliver()).ok());
     EXPECT_EQ(w.cursor.watch_request().create_request().start_revision(), 7);
     auto again = message(8);
@@ -202,7 +202,7 @@ TEST(WatchCursor, ProgressIsDeliveredWithoutMovingTheCursor) {
     ASSERT_TRUE(w.say(message(9)));
     EXPECT_EQ(w.log.take(), Texts{"progress @9"});
     auto late = message(9);
-    add(late, "a1", 8);  // the notice came too early
+    add(late, "a1", 8);  // progress was reported too early
     ASSERT_TRUE(w.say(late));
     EXPECT_EQ(w.log.take(), Texts{"@8 +a18"});
 }
@@ -279,7 +279,7 @@ TEST(WatchCursor, KeepsNoMoreThanItsBound) {
     EXPECT_FALSE(cursor.on_read(page(5, many), w.log.deliver()).ok());
 }
 
-// ---- a server that does its worst ----
+// ---- against a worst-case server ----
 
 using State = std::map<std::string, std::int64_t>;  // key -> mod_revision
 
@@ -324,7 +324,7 @@ class Model {
         compacted_ = std::min(compacted_, back);
     }
     void become_another_cluster() { ++cluster_; }
-    // What a watch of [a, b) must deliver of (from, to].
+    // Returns the changes in the revisions (from, to] that a watch of the key range [a, b) must deliver.
     std::vector<Change> changes(std::int64_t from, std::int64_t to) const {
         std::vector<Change> out;
         for (const Change& change : history_) {
@@ -361,7 +361,7 @@ class Scenario {
             if (action == kTurn) turn();
         }
         for (int step = 0; step < 500 && !testing::Test::HasFatalFailure(); ++step)
-            turn();  // and now undisturbed: it arrives
+            turn();  // without faults, it catches up
         EXPECT_EQ(view_, watched(server_.state(server_.newest())));
     }
 
@@ -385,8 +385,8 @@ class Scenario {
         cursor_.on_disconnected();
         streaming_ = false;
     }
-    // A restore breaks the server's streams. With the same cluster id, the cursor notices before new
-    // revisions replace the lost ones.
+    // Simulates a restore from a backup, which breaks the server's streams. If the cluster ID stays the same,
+    // the cursor gets to run before new revisions replace the lost ones.
     void lose_history() {
         server_.lose_history();
         disconnect();
@@ -433,7 +433,7 @@ class Scenario {
         }
         const bool taken =
             cursor_.on_read(page(server_.newest(), keys, more, server_.cluster()), deliver()).ok();
-        ASSERT_TRUE(taken || request.revision() != 0);  // pages of two clusters are refused
+        ASSERT_TRUE(taken || request.revision() != 0);  // mixed-cluster pages are rejected
     }
     void stream() {
         if (position_ < server_.compacted()) {

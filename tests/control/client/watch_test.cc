@@ -1,4 +1,4 @@
-// Watches and leases against real etcd-servers that are killed, stopped, started and compacted.
+// Tests watches and leases against real etcd servers that are killed, paused, restarted and compacted.
 #include "tests/control/client/client_fixture.h"
 
 namespace outrider::client::watch_test {
@@ -17,7 +17,7 @@ void compact(Bench& bench) {
     v3::CompactionRequest request;
     request.set_revision(bench.must(get("x")).body.header().revision());
     request.set_physical(false);
-    bench.call(request);  // once more is an error of its own
+    bench.call(request);  // a repeated compaction may fail
 }
 
 TEST(Watch, DeliversTheStateThenEachChangeOnce) {
@@ -38,7 +38,8 @@ TEST(Watch, DeliversTheStateThenEachChangeOnce) {
     EXPECT_TRUE(seen.errors.empty());
 }
 
-// The stream's endpoint is killed and another is stopped. Each value written meanwhile arrives once.
+// The stream's endpoint is killed, and later another one is paused. Each value written in the meantime must
+// arrive once.
 TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
@@ -55,7 +56,8 @@ TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
         EXPECT_GT(seen.watch->streams(), streams);
         kill ? cluster.start(victim) : cluster.resume(victim);
     }
-    // Repeated writes of one value come from the test, because must() retries, and not from the watch.
+    // A value can be written twice because must() retries. Such duplicates do not come from the watch, so
+    // ignore them.
     seen.values.erase(std::unique(seen.values.begin(), seen.values.end()), seen.values.end());
     EXPECT_EQ(seen.values, numbers(0, n));
     EXPECT_EQ(seen.resyncs, 1);
@@ -89,7 +91,7 @@ TEST(Watch, ResyncsByDiffAfterACompaction) {
     cluster.kill(0);
     ASSERT_TRUE(bench.run.until([&] { return !seen.watch->streaming(); }));
     cluster.start(0);
-    // Another client does this while the watch's own loop is not running, so the watch misses it.
+    // Another client makes these changes while the watch's loop is not running, so the watch misses them.
     {
         Bench other(cluster.endpoints());
         v3::DeleteRangeRequest erase;
@@ -104,7 +106,7 @@ TEST(Watch, ResyncsByDiffAfterACompaction) {
         {"w/changes", "2"}, {"w/new", "1"}, {"w/stays", "1"}};
     EXPECT_EQ(seen.state, expected);
     EXPECT_EQ(seen.resyncs, 2);
-    EXPECT_EQ(seen.values.size(), told + 2);  // what did not change is not told again
+    EXPECT_EQ(seen.values.size(), told + 2);  // unchanged keys are not redelivered
 }
 
 TEST(Watch, BeginsAtARevisionOrFromNow) {
@@ -144,7 +146,7 @@ TEST(Watch, AMessageBeyondTheBoundEndsTheStreamWithAnError) {
 TEST(Watch, MayBeDestroyedFromItsOwnCallback) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
-    for (const int at : {1, 2}) {  // in the state, in an event
+    for (const int at : {1, 2}) {  // 1: initial state; 2: event
         WatchOptions options;
         options.cursor.range = {"w/", prefix_end("w/")};
         std::unique_ptr<Watch> watch;

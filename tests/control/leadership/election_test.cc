@@ -1,5 +1,5 @@
-// What a simulation (tests/sim/sim_paxos.cc) does not show: who is told what, and how long an orderly change
-// takes.
+// Tests what the simulation (tests/sim/sim_paxos.cc) does not cover: which members are notified of what, and
+// how long a planned handover takes.
 #include "control/leadership/election.h"
 
 #include <deque>
@@ -20,7 +20,7 @@ Settings settings_of(const std::string& self) {
     return {"ledger", self, {"a", "b", "c"}, "a=a:1 b=b:1 c=c:1", kLease, 8080};
 }
 
-// Members on one clock, with a network that takes no time.
+// Runs members on a shared clock, with a network that has no latency.
 class Group {
   public:
     void start(const std::string& name, std::optional<Settings> settings = {}) {
@@ -60,7 +60,7 @@ class Group {
     }
 
     Instant now{100s};
-    std::map<std::string, Duration> ahead;  // each wall clock
+    std::map<std::string, Duration> ahead;  // wall clock offsets
     std::map<std::string, Token> states;
 
   private:
@@ -212,7 +212,7 @@ Instant time_of(Token token) {
     return Instant(std::chrono::milliseconds(static_cast<std::int64_t>(token)));
 }
 
-// Only "a" may lead, and it begins to campaign when this returns.
+// Starts the members. Only "a" is eligible to lead, and it starts campaigning when this function returns.
 void campaign_with(Group& group, std::initializer_list<const char*> members) {
     for (const char* name : members)
         group.start(name);

@@ -1,4 +1,4 @@
-// Positions, and which reads a follower may serve.
+// Tests positions, and which reads a follower may serve.
 #include "control/leadership/freshness.h"
 
 #include <gtest/gtest.h>

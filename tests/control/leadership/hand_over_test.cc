@@ -55,7 +55,8 @@ TEST(RequestWait, AbortsBeforeItIsStuckEvenAfterAPause) {
     EXPECT_EQ(wait.step(t0 + 1min, 1s), Step::kAbort);
 }
 
-// Returns when a handover aborts. Responses come twice a second for `responds_for`. No member may lead for
+// Returns the time at which a handover aborts the remaining requests. Responses arrive twice a second for
+// `responds_for`, an idempotency key is at stake for `key_for`, and no member is eligible to lead for
 // `alone_for`.
 Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Duration interval = 0s,
                      Duration alone_for = 0s) {

@@ -11,7 +11,7 @@ constexpr Duration kLease = 8s;  // clocks agree within 3 s
 constexpr Instant kAsked{100s};
 constexpr Token kNoon = 1'766'059'200'000, kHour = 3'600'000;
 
-// The first members reply at once, with these wall times.
+// Returns a clock for which the first members have replied immediately with these wall times.
 MajorityClock with_replies(std::size_t members, const std::vector<Token>& walls) {
     std::vector<std::string> names{"a", "b", "c", "d", "e"};
     names.resize(members);

@@ -18,8 +18,8 @@ constexpr Duration kLease = 5s;
 constexpr Duration kReplyDelay = 5ms;
 constexpr const char* kNames[] = {"read", "grant", "renew", "take", "revoke"};
 
-// Members on one clock, and a control plane that tells all of them when `leader` has changed. Leases end only
-// when they are revoked.
+// Runs members on a shared clock, with a control plane that notifies all of them when `leader` changes.
+// Leases end only when they are revoked.
 class Group {
   public:
     Group() {

@@ -15,7 +15,7 @@ constexpr WallTime kWall{1'766'019'600'123'000};
 const std::string kOther = holder_identity("b", 1);
 const std::string kSecret(32, 's'), kNewSecret(32, 'n');
 
-// One process, "a". The test plays the API server, which responds at once and sends no events.
+// Runs one process, "a". The test acts as the API server, which responds immediately and sends no events.
 struct Process {
     Instant now{100s};
     LeaseElection election;
@@ -103,7 +103,7 @@ TEST(LeaseElection, ALeaderRestoresADeletedLeaseWithItsTokenAndItsSecret) {
     Process a(released());
     a.run(100ms);
     const Token token = a.token();
-    // A process that has just started was first.
+    // A newly started process recreates the Lease before the leader can.
     a.change({.lease = kLease, .secret = kSecret});
     a.run(100ms);
     EXPECT_EQ(a.stored.token, token);

@@ -1,4 +1,4 @@
-// Which member leads which partition.
+// Tests which member leads which partition.
 #include "control/leadership/placement.h"
 
 #include <algorithm>

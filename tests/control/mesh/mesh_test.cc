@@ -1,4 +1,4 @@
-// Real members on loopback and on one loop.
+// Tests real members that run on one loop and communicate over loopback.
 #include "control/mesh/mesh.h"
 
 #include <memory>
@@ -18,7 +18,8 @@ constexpr const char* kSecret = "a secret of thirty-two characters";
 
 class MeshTest : public ::testing::Test {
   protected:
-    // One address is literal, one is known without a look-up, and one has to be resolved.
+    // The first address is a literal, the second is known without a DNS lookup, and the third has to be
+    // resolved.
     MeshTest() {
         std::vector<std::unique_ptr<uv::UdpSocket>> held;
         for (const char* host : {"127.0.0.1", "localhost", "c.localhost"}) {
@@ -179,7 +180,8 @@ TEST_F(MeshTest, APayloadMayCloseItsReceiver) {
     c.send("a", "nothing");
 }
 
-// The attacker replays an old Ping to "a", passes the Ack on to "b", and brings back a fresh Ack of "b".
+// The attacker replays an old Ping to "a", forwards the resulting Ack to "b", and relays a fresh Ack from "b"
+// back to "a".
 TEST_F(MeshTest, RelayingAttackerDoesNotBecomeAMemberAddress) {
     start("a");
     start("b");
@@ -204,7 +206,7 @@ TEST_F(MeshTest, RelayingAttackerDoesNotBecomeAMemberAddress) {
     }
 }
 
-// The entry that "a" has for "b" is outdated, as DNS is after a pod's restart.
+// "a" has an outdated address for "b", as happens with DNS after a pod restarts.
 TEST_F(MeshTest, AMemberIsReachedAtAnAddressThatOnlyItsOwnListNames) {
     members_.erase("c");
     members_["b"].host = "127.0.0.9";
@@ -216,7 +218,7 @@ TEST_F(MeshTest, AMemberIsReachedAtAnAddressThatOnlyItsOwnListNames) {
     EXPECT_TRUE(arrives("a>b found"));
 }
 
-// The datagrams of "b" reach "a" from an address that neither of them knows.
+// Datagrams from "b" reach "a" from an address that neither of them knows.
 TEST_F(MeshTest, AMemberBehindANatIsReachedAtItsConfiguredAddress) {
     const auto address_of = [&](const char* name) {
         return *uv::SocketAddress::parse("127.0.0.1", members_[name].port);
@@ -238,7 +240,7 @@ TEST_F(MeshTest, AMemberBehindANatIsReachedAtItsConfiguredAddress) {
     EXPECT_TRUE(arrives("a>b in"));
 }
 
-// Each list of "a" reaches the wrong member, whose Ack causes the next list.
+// Each list that "a" sends reaches the wrong member, whose Ack could trigger another list.
 TEST_F(MeshTest, SwappedAddressesCauseNoMessageStorm) {
     members_["c"].host = "127.0.0.1";
     start("b");

@@ -20,8 +20,8 @@ TEST(MeshSealing, DecryptsWhatItEncrypted) {
     }
 }
 
-// Another implementation of HKDF and AES-GCM made this vector. Members of different versions must
-// interoperate.
+// This vector comes from an independent implementation of HKDF and AES-GCM. The format must not change,
+// because members of different versions must interoperate.
 TEST(MeshSealing, HasAFixedFormat) {
     EXPECT_EQ(seal(kSecret, kId, 7, "text"),
               "\x01" + kId + std::string(7, '\0') + "\x07" +

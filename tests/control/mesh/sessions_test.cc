@@ -22,7 +22,8 @@ Sessions process(const std::string& name, char id_byte, const std::vector<std::s
     return sessions;
 }
 
-// Carries datagrams to and fro until both are silent; returns the payloads that `to` and then `from` got.
+// Delivers datagrams in both directions until both sides are silent. Returns the payloads that either side
+// received, in order.
 std::vector<std::string> deliver(const std::string& datagram, Sessions& to, Sessions& from) {
     std::vector<std::string> payloads;
     std::vector<std::string> flying{datagram};
@@ -135,7 +136,7 @@ TEST(MeshSessions, AnotherSecretDecryptsNothing) {
     EXPECT_THAT(received.replies, ElementsAre());
 }
 
-// The peers of a member that restarted seal for the process before.
+// After a member restarts, its peers still encrypt for its previous process.
 TEST(MeshSessions, OneCommonSecretIsEnoughInAnyOrder) {
     using Secrets = std::vector<std::string>;
     for (const Secrets& both : {Secrets{"old", "new"}, Secrets{"new", "old"}}) {
@@ -187,7 +188,7 @@ TEST(MeshSessions, ReplayedDatagramsNeverReviveAFormerProcess) {
     for (int i = 0; i < 3; ++i) {
         const auto ack = b.receive(a.pings().front());
         recorded.push_back(ack.replies.at(0));
-        if (i == 1) continue;  // this one never arrived
+        if (i == 1) continue;  // this Ack never arrived
         for (const std::string& reply : a.receive(ack.replies.at(0)).replies) {
             for (const std::string& more : b.receive(reply).replies)
                 recorded.push_back(more);
@@ -214,7 +215,7 @@ TEST(MeshSessions, APayloadForAnotherMemberIsNotTaken) {
     EXPECT_FALSE(received.payload);
 }
 
-// Holders of the secret may have mistakes, too.
+// A peer that has the secret can still send malformed content.
 TEST(MeshSessions, MalformedContentIsRefused) {
     Sessions a = process("a", '1');
     std::uint64_t counter = 0;

@@ -26,7 +26,7 @@ LogReplay::State nothing(const Identity& of) {
 TEST(Bootstrap, IsNeededOnlyWithAnInitialConfiguration) {
     const Identity three = identity(3);
     EXPECT_TRUE(needs_bootstrap(three, nothing(three)));
-    LogReplay::State restored = nothing(three);  // of a backup
+    LogReplay::State restored = nothing(three);  // restored from a backup
     restored.snapshot.index = {70};
     restored.snapshot.term = {4};
     restored.hard_state = {{4}, raft::kNoNode};
@@ -57,7 +57,7 @@ TEST(Bootstrap, WaitsUntilEachOtherHasBeenAsked) {
     Bootstrap three(founders(3), {1});
     EXPECT_FALSE(three.done());
     three.accepted_by({2});
-    EXPECT_FALSE(three.done());  // the third may know better
+    EXPECT_FALSE(three.done());  // the third might still object
     three.not_reached({3});
     EXPECT_TRUE(three.done());
 }
@@ -69,7 +69,7 @@ TEST(Bootstrap, NeedsAcceptanceByAMajority) {
     five.accepted_by({2});
     five.accepted_by({2});
     EXPECT_FALSE(five.done());
-    five.accepted_by({4});  // it was there the second time
+    five.accepted_by({4});  // reachable on the second try
     EXPECT_TRUE(five.done());
 }
 
@@ -85,7 +85,7 @@ TEST(Bootstrap, CountsMembersThatCameLater) {
     Bootstrap three(founders(3), {1});
     three.not_reached({2});
     three.not_reached({3});
-    three.accepted_by({9});  // both others have been replaced since
+    three.accepted_by({9});  // both others have been replaced
     EXPECT_TRUE(three.done());
 }
 

@@ -1,5 +1,5 @@
-// One node among peers that the test plays, over real sockets: what a node that has lost its data, or may
-// have, says to whom.
+// Tests one node over real sockets, with the test acting as its peers. The focus is on what a node tells its
+// peers after it has, or may have, lost its data.
 #include <algorithm>
 #include <cstdlib>
 #include <deque>
@@ -41,7 +41,7 @@ sockaddr_in loopback(std::uint16_t port) {
     return out;
 }
 
-// The other end of a connection: frames out and in.
+// The test's end of a peer connection. It sends and receives frames.
 class Peer {
   public:
     explicit Peer(int fd) : fd_(fd) {
@@ -64,7 +64,8 @@ class Peer {
         append_frame(frame.SerializeAsString(), bytes);
         EXPECT_EQ(::send(fd_, bytes.data(), bytes.size(), MSG_NOSIGNAL), static_cast<ssize_t>(bytes.size()));
     }
-    // The next that is no ping; an empty frame at the end of the connection, or when nothing comes.
+    // Returns the next frame other than a ping. Returns an empty frame if the connection ends or the read
+    // times out.
     proto::Frame receive() {
         for (;;) {
             proto::Frame frame;
@@ -111,7 +112,7 @@ class Listener {
     std::uint16_t port_ = 0;
 };
 
-// The warnings from now on.
+// Captures the warnings that are logged while this object exists.
 class Logged {
   public:
     Logged() : sink_(std::make_shared<spdlog::sinks::ostream_sink_mt>(text_)) {
@@ -122,7 +123,7 @@ class Logged {
     Logged(const Logged&) = delete;
     Logged& operator=(const Logged&) = delete;
 
-    // The node does not run.
+    // Call this only while the node is stopped.
     std::string all() const { return text_.str(); }
     std::size_t times(const std::string& what) const {
         const std::string text = all();
@@ -137,7 +138,7 @@ class Logged {
     std::shared_ptr<spdlog::sinks::ostream_sink_mt> sink_;
 };
 
-// Node a of three. b and c are the test's.
+// Runs node a of a three-node cluster. The test acts as b and c.
 class NodeAmongPeers : public testing::Test {
   protected:
     NodeAmongPeers() {
@@ -172,7 +173,7 @@ class NodeAmongPeers : public testing::Test {
         port_ = dynamic_cast<const Peers&>(node_->peers()).port();
         thread_ = std::thread([this] { loop_->run(); });
     }
-    // Why it ended by itself.
+    // Waits for the node to stop by itself, and returns the reason.
     std::string reason_of_end() {
         std::future<std::string> reason = fatal_.get_future();
         return reason.wait_for(30s) == std::future_status::ready ? reason.get() : "it did not end";
@@ -200,8 +201,8 @@ class NodeAmongPeers : public testing::Test {
     static proto::Frame ask_for_vote(std::uint64_t term) {
         proto::Frame out;
         out.mutable_raft()->set_term(term);
-        // Else it would wait for an election timeout: it cannot know that it has promised nothing to a
-        // leader.
+        // Without the transfer flag, the node would first wait for an election timeout, because it cannot
+        // rule out that it made a promise to a leader.
         out.mutable_raft()->mutable_vote_request()->set_transfer(true);
         return out;
     }
@@ -222,7 +223,8 @@ class NodeAmongPeers : public testing::Test {
         return peer;
     }
 
-    // By the leader b: entry `index` makes these the members. Committed up to `commit`.
+    // Acts as the leader b: sends the configuration entry `index`, which contains the founders plus `names`,
+    // with the commit index `commit`.
     void send_members(Peer& b, std::uint64_t index, const std::vector<std::string>& names,
                       std::uint64_t commit) {
         raft::Configuration members = *identity_.founders;
@@ -245,7 +247,7 @@ class NodeAmongPeers : public testing::Test {
         to_proto(members, *entry.mutable_configuration());
         b.send(out);
     }
-    // And waits for the acknowledgement.
+    // Like send_members(), but also waits for the acknowledgment.
     void make_members(Peer& b, std::uint64_t index, const std::vector<std::string>& names,
                       std::uint64_t commit) {
         send_members(b, index, names, commit);
@@ -256,7 +258,7 @@ class NodeAmongPeers : public testing::Test {
             if (reply.raft().append_response().index() >= index) return;
         }
     }
-    // As the file `peers` has it now; 0: not at all.
+    // Returns the member's log ID as the file `peers` currently records it, or 0 if it is not recorded.
     std::uint64_t kept(const std::string& name) const {
         const auto bytes = read_file(wal::posix_files(), settings_.data + "/peers", kKnownLogsBytesMax);
         if (!bytes) return 0;
@@ -288,7 +290,7 @@ TEST_F(NodeAmongPeers, InitialMemberVotesAfterAskingAllOthers) {
     EXPECT_TRUE(b->receive().has_hello());
     b->send(ask_for_vote(5));
     b->send(ask_for_lease(1));
-    EXPECT_TRUE(b->receive().has_lease_tell());  // so the vote was asked for before c was heard
+    EXPECT_TRUE(b->receive().has_lease_tell());  // vote request arrived before c
     const auto c = c_.accept();
     EXPECT_TRUE(c->receive().has_hello());
     c->send(hello("c"));
@@ -349,7 +351,7 @@ TEST_F(NodeAmongPeers, APeerOfAnOlderProtocolIsRefusedWithAdvice) {
     EXPECT_EQ(kept("b"), 0U);
 }
 
-// Anybody who reaches the port can say that he is b, and need not know b's log.
+// Anyone who can reach the port can claim to be b, without knowing b's log ID.
 TEST_F(NodeAmongPeers, AnInboundPeerWithoutALogIdCannotStopTheNode) {
     start();
     auto reason = fatal_.get_future();
@@ -357,7 +359,7 @@ TEST_F(NodeAmongPeers, AnInboundPeerWithoutALogIdCannotStopTheNode) {
         const auto b = dialled_by("b");
         EXPECT_TRUE(b->receive().has_hello());
     }
-    for (const std::string name : {"b", "c"}) {  // c was not met before
+    for (const std::string name : {"b", "c"}) {  // c has never connected
         const auto untold = dialled_by(name, 0);
         EXPECT_TRUE(untold->receive().has_reject());
         EXPECT_EQ(untold->receive().body_case(), proto::Frame::BODY_NOT_SET);
@@ -380,7 +382,8 @@ TEST_F(NodeAmongPeers, DialedMemberCanStopTheNode) {
     EXPECT_EQ(reason_of_end(), "for good: c rejected this node: because");
 }
 
-// It is started again and again, with a new log each time, and both dial. In between another is there.
+// b restarts repeatedly, each time with a new log, and both sides dial each other. In between, a node at b's
+// address rejects this node for another reason.
 TEST_F(NodeAmongPeers, AMemberThatIsRefusedAgainAndAgainIsLoggedOnce) {
     const Logged logged;
     start();
@@ -456,15 +459,15 @@ TEST_F(NodeAmongPeers, NewMemberIsPersistedBeforeItsNextMessageIsProcessed) {
     const auto z = dialled_by("z");
     EXPECT_TRUE(z->receive().has_hello());
     hear(*z);
-    EXPECT_EQ(kept("z"), 0U);  // of strangers nothing is kept
+    EXPECT_EQ(kept("z"), 0U);  // non-members are not recorded
     make_members(*b, 1, {"z"}, 0);
     hear(*z);
     EXPECT_EQ(kept("z"), kTheirLog);
     const auto emptied = dialled_by("z", kTheirLog + 1);
     EXPECT_EQ(emptied->receive().reject().cause(), proto::Reject::LOST_LOG);
 
-    // Of who is removed nothing is kept, when that is committed. The order of the file's writes: z's before
-    // y's.
+    // A removed member is forgotten once its removal is committed. The file is written in order, so z is gone
+    // by the time that y is recorded.
     make_members(*b, 2, {}, 1);
     EXPECT_EQ(kept("z"), kTheirLog);
     make_members(*b, 3, {"y"}, 2);
@@ -476,7 +479,7 @@ TEST_F(NodeAmongPeers, NewMemberIsPersistedBeforeItsNextMessageIsProcessed) {
     EXPECT_EQ(kept("b"), kTheirLog);
 }
 
-// Node a as the only member, so it leads.
+// Runs node a as the only member, which makes it the leader.
 class NodeAlone : public NodeAmongPeers {
   protected:
     NodeAlone() {

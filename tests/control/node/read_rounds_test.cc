@@ -24,7 +24,7 @@ class ReadRoundsTest : public testing::Test {
         std::sort(out.begin(), out.end());
         return out;
     }
-    // A read that came, and was asked about.
+    // Adds a read, and records that the leader was asked to confirm it.
     void read(std::uint64_t sequence, std::uint64_t context, Instant now) {
         rounds_.add({.sequence = sequence});
         rounds_.ask(context, now);
@@ -98,7 +98,7 @@ TEST_F(ReadRoundsTest, RefusalCountsWhenNoOtherRequestIsPending) {
 
     read(2, 11, t0);
     retry(t0 + kRetryAge);
-    EXPECT_THAT(refused(11), IsEmpty());  // it waits for the next
+    EXPECT_THAT(refused(11), IsEmpty());  // waits for the next request
     rounds_.ask(12, t0 + kRetryAge);
     retry(t0 + 2 * kRetryAge);
     rounds_.ask(13, t0 + 2 * kRetryAge);

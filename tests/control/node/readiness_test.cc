@@ -12,7 +12,7 @@ using testing::HasSubstr;
 constexpr raft::NodeId kA{1}, kB{2}, kC{3};
 using Ids = std::vector<raft::NodeId>;
 
-// Node a has started. It talks with the leader b, which hears c. It has no connection with c.
+// Node a has started. It is connected to the leader b, which can reach c. Node a has no connection to c.
 class StartedNode : public testing::Test {
   protected:
     Contacts::Voter& b() { return contacts_.voters[1]; }

@@ -1,4 +1,5 @@
-// The storage on a disk in memory that loses, tears and fails (tests/base/wal/virtual_disk.h).
+// Tests Storage on an in-memory disk that loses writes, tears them, and fails
+// (tests/base/wal/virtual_disk.h).
 #include "control/node/storage/storage.h"
 
 #include <condition_variable>
@@ -40,7 +41,7 @@ Entry entry(std::uint64_t index, std::uint64_t term, std::size_t bytes = 10) {
     return out;
 }
 
-// Stands for the loop: runs what the storage's threads post.
+// Replaces the event loop: it runs the tasks that the storage's threads post.
 class Loop {
   public:
     void post(std::function<void()> task) {
@@ -102,7 +103,7 @@ class StorageTest : public testing::Test, protected StorageHandler {
             out.push_back(one.index.value);
         return out;
     }
-    // A store that has applied that many puts.
+    // Applies puts to the store until its applied index is `last`.
     static void fill(store::Store& store, std::uint64_t last) {
         for (std::uint64_t i = store.applied_index() + 1; i <= last; ++i) {
             store::Command command;
@@ -116,7 +117,7 @@ class StorageTest : public testing::Test, protected StorageHandler {
         }
     }
 
-    // A snapshot's file, as another node of term 4 would send it.
+    // Returns a snapshot file as another node would send it in term 4.
     static std::string leaders_snapshot(store::Store& store, LogIndex index, std::uint64_t cluster) {
         wal::VirtualDisk disk{2};
         EXPECT_FALSE(disk.make_directory("x"));
@@ -261,7 +262,7 @@ TEST_F(StorageTest, ASnapshotReplacesTheLogPrefix) {
     const std::uint64_t before = disk_.used();
     fill(store, 150);
     storage_->save(store, {{150}, {1}, founders()});
-    fill(store, 200);  // goes on meanwhile
+    fill(store, 200);  // writes continue during the save
     loop_.run_until([&] { return saves_ == 1; });
     ASSERT_TRUE(saved_);
     storage_->compact(*saved_, LogIndex{141});
@@ -300,7 +301,7 @@ TEST_F(StorageTest, SegmentsBeforeASnapshotAreDeleted) {
         if (path.ends_with(".snap")) ++snapshots;
     }
     EXPECT_EQ(snapshots, 1U);
-    EXPECT_LT(segments, 60U);  // all of it were 100 and more
+    EXPECT_LT(segments, 60U);  // 100 or more without deletion
     open(4096);
     EXPECT_THAT(entries(), testing::ElementsAre(last + 1));
 }
@@ -381,7 +382,7 @@ TEST_F(StorageTest, AnotherClustersSnapshotIsNotInstalled) {
     EXPECT_FALSE(installed_);
 }
 
-// Any prefix of what happens when a leader's snapshot is installed, likewise.
+// Cuts the power after each step of installing a leader's snapshot.
 TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfAnInstall) {
     store::Store theirs;
     fill(theirs, 500);
@@ -417,8 +418,8 @@ TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfAnInstall) {
     }
 }
 
-// An install was broken off before the log named its snapshot, and so is the start that clears it away, at
-// any step.
+// An install is interrupted before the log refers to its snapshot. The next startup, which removes that
+// snapshot, is then interrupted at each step.
 TEST_F(StorageTest, SurvivesPowerLossAtEveryStepOfCleaningUpAFailedInstall) {
     store::Store theirs;
     fill(theirs, 500);
@@ -462,14 +463,14 @@ TEST_F(StorageTest, RefusesALogThatLostItsSnapshotEntries) {
     ASSERT_FALSE(disk_.list("data/wal", segments));
     for (const std::string& segment : segments)
         ASSERT_FALSE(disk_.remove("data/wal/" + segment));
-    for (int i = 0; i < 2; ++i) {  // and it stays there, however often it is tried
+    for (int i = 0; i < 2; ++i) {  // a second attempt fails too
         const auto opened = Storage::open(disk_, "data", 4096);
         ASSERT_FALSE(opened);
         EXPECT_THAT(opened.error().message, testing::HasSubstr("is missing, but " + snapshot_name({50})));
     }
 }
 
-// Any prefix of what happens when a snapshot is saved and the log cut may be the last that reached the disk.
+// Cuts the power after each step of saving a snapshot and truncating the log.
 TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfASnapshot) {
     for (std::uint64_t steps = 1; steps < 60; ++steps) {
         disk_ = wal::VirtualDisk{steps};
@@ -516,7 +517,7 @@ TEST_F(StorageTest, ALogKeepsItsIdAndAnEmptiedDirectoryHasAnother) {
     EXPECT_NE(log_id_, first);
 }
 
-// Either what was known before, or what was to be kept.
+// After the power loss, the file must contain either the old or the new set of peers.
 TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfSavingKnownPeers) {
     KnownLogs one;
     one.remember({2}, 22);

@@ -66,7 +66,7 @@ void Disk::save_snapshot(SnapshotMeta meta, std::string data, LogIndex first_kep
 }
 
 bool Disk::holds(LogIndex index, Term term) const {
-    if (index <= snapshot_.index) return true;  // what is in a snapshot was committed
+    if (index <= snapshot_.index) return true;  // snapshots hold only committed entries
     if (log_.empty() || index < log_.front().index || index > log_.back().index) return false;
     return log_[index.value - log_.front().index.value].term == term;
 }

@@ -15,7 +15,8 @@ namespace outrider::raft {
 
 class Disk {
   public:
-    // A founder's disk begins with the first configuration. A node that joins later passes an empty one.
+    // A founding member's disk starts with the initial configuration. A node that joins later passes an empty
+    // one.
     explicit Disk(ConfigurationRef founders) { snapshot_ = {{}, {}, std::move(founders)}; }
 
     struct Write {

@@ -87,7 +87,8 @@ void Invariants::check_leader(const Core& core) {
     if (!first && at->second != core.id()) {
         broken(core, "leads term " + text(core.term().value) + " which " + text(at->second.value) + " leads");
     }
-    // A node that slept may take up a term that others have left behind: it owes nothing to later ones.
+    // A node that was paused may become the leader of an outdated term. It does not need to have the entries
+    // that were committed in later terms.
     LogIndex last = committed();
     while (last > LogIndex{} && committed_in_[last.value - 1] >= core.term()) {
         last = last - 1;

@@ -2,16 +2,16 @@
 // it). The checker sees all nodes at once. The cost of a check grows only with the size of the change.
 //
 //   * Election safety: a term has at most one leader.
-//   * A node votes once in a term. After a restart it remembers its vote, and each term in which it has
-//     sent a message.
-//   * Terms never fall, and a pre-vote raises none.
-//   * Log matching: entries with the same index and term are equal, and their predecessors have one term.
+//   * A node votes at most once per term. After a restart, it remembers its vote and every term in which it
+//     has sent a message.
+//   * Terms never decrease, and a pre-vote does not increase any term.
+//   * Log matching: entries with the same index and term are equal, and their predecessors have equal terms.
 //   * Leader completeness: a new leader has every entry that was committed in an earlier term.
 //   * State machine safety: all nodes apply the same committed entry at each index, in order.
-//   * A leader commits what a majority of the voters in force has on its disks, up to an entry of its own
-//     term (3.6.2).
-//   * A leader appends a configuration only after it has committed in its own term.
-//   * Nothing of the log survives the installation of a snapshot.
+//   * A leader commits only entries that a majority of the current voters have on disk, and only up to an
+//     entry of its own term (3.6.2).
+//   * A leader appends a configuration only after it has committed an entry in its own term.
+//   * Installing a snapshot discards the whole log.
 #pragma once
 
 #include <cstdint>
@@ -35,7 +35,7 @@ class Invariants {
     void started(const Core& core);
     void stepped(const Core& core, const Effects& effects);
 
-    // Call this when a message really leaves its node.
+    // Call this when a message is actually sent.
     void sent(const Message& message);
 
     // Returns the first violated invariant as a sentence, if any.
@@ -80,7 +80,7 @@ class Invariants {
     std::vector<std::vector<Seen>> entries_;             // by index
     std::vector<Term> committed_;                        // by index - 1
 
-    // The term of the leader that committed each entry, by index - 1. These terms never fall.
+    // The term of the leader that committed each entry, by index - 1. These terms never decrease.
     std::vector<Term> committed_in_;
 };
 

@@ -1,4 +1,4 @@
-// When a follower campaigns that lost its connection to the leader.
+// Tests when a follower campaigns after losing its connection to the leader.
 #include <algorithm>
 #include <chrono>
 #include <memory>
@@ -16,7 +16,7 @@ constexpr Instant kStart{std::chrono::seconds(100)};
 
 class LeaderGoneTest : public testing::Test {
   protected:
-    // A follower that has just heard the leader.
+    // Returns a follower that has just heard from the leader.
     std::unique_ptr<Core> follower(std::uint64_t seed) {
         Configuration founders;
         for (const std::uint64_t id : {1, 2, 3})
@@ -47,7 +47,7 @@ TEST_F(LeaderGoneTest, CampaignsSoonAfterTheElectionTimeoutAndNeverBefore) {
     }
     EXPECT_GT(shortest, t_);
     EXPECT_LT(most, t_ + t_ / 2);
-    EXPECT_GT(most - shortest, t_ / 8);  // not all at once
+    EXPECT_GT(most - shortest, t_ / 8);  // campaigns are spread out
 }
 
 TEST_F(LeaderGoneTest, OnlyTheLeaderOfAFollowerCanBeGone) {
@@ -86,7 +86,7 @@ TEST_F(LeaderGoneTest, AHeartbeatRestoresTheElectionTimeout) {
         const Instant due = *core->next_deadline();
         core->step(due, Tick{});
         EXPECT_EQ(core->role(), Role::kPreCandidate);
-        EXPECT_GE(*core->next_deadline(), due + t_);  // and asks again no sooner than others
+        EXPECT_GE(*core->next_deadline(), due + t_);  // retries after the normal timeout
     }
 }
 

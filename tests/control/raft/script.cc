@@ -177,7 +177,7 @@ void Script::timeout(const std::string& node) {
     step(node, Tick{});
 }
 
-// `word`: A->B, or nothing for all.
+// Returns whether the message matches the command's A->B argument. Without that argument, all messages match.
 bool Script::selected(const Message& message, const Words& words) const {
     return words.size() < 2 || words[1] == name(message.from) + "->" + name(message.to);
 }

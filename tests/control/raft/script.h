@@ -3,20 +3,20 @@
 // syncs at once unless it is held.
 //
 //   nodes N [single]         a new cluster of 1..N; single: one entry per message
-//   node N                   one more, not a member yet
+//   node N                   starts another node, which is not a member yet
 //   timeout N                time advances to N's deadline, and only N is notified
 //   beat N                   the same, for a leader's heartbeat, then delivers everything
 //   pass 500ms               time advances without a Tick
-//   deliver [A->B]           every message (between those two), and what follows from them
+//   deliver [A->B]           delivers every message (from A to B), and the messages that they cause
 //   lose [A->B]              messages in the queue are lost
-//   repeat A->B WORD         the last message from A to B that was delivered and had WORD in it comes again
+//   repeat A->B WORD         redelivers the last delivered message from A to B that contains WORD
 //   partition A B | C        nothing passes between the groups; heal ends it
-//   propose N TEXT…          one command each
+//   propose N TEXT…          proposes one command per TEXT
 //   read N CONTEXT
-//   gone N LEADER            N's connection to the leader was closed by its end
+//   gone N LEADER            N's connection to the leader was closed by the leader
 //   transfer N TO / add-learner N NODE / promote N NODE / remove N NODE
-//   hold N / sync N          N's disk waits / has synced, and syncs at once again
-//   crash N / restart N      what is not synced is lost
+//   hold N / sync N          N's disk stops syncing / syncs, and resumes syncing immediately
+//   crash N / restart N      unsynced writes are lost
 //   compact N [KEEP]         a snapshot of what N has applied; KEEP entries before it stay
 //   status [N]               role, term, log, commit, members
 #pragma once

@@ -1,6 +1,6 @@
-// Runs every tests/control/raft/*.txt: commands, "----", what they print, an empty line; "#" begins a comment
-// line. With OUTRIDER_REWRITE=1 in the environment the outputs are rewritten: read the difference before
-// committing it.
+// Runs every script in tests/control/raft/*.txt. A script consists of blocks: commands, "----", the expected
+// output, and an empty line. "#" starts a comment line. Set OUTRIDER_REWRITE=1 to regenerate the expected
+// output, and review the diff before you commit it.
 #include "tests/control/raft/script.h"
 
 #include <algorithm>
@@ -27,7 +27,7 @@ std::vector<std::string> scripts() {
     return names;
 }
 
-// The same file with the outputs that the core gives.
+// Returns the script with its expected output replaced by the core's actual output.
 std::string played(std::istream& in) {
     Script script;
     std::string out;

@@ -51,7 +51,7 @@ void Shell::carry_out(Effects effects) {
 
 void Shell::post(Message message) {
     if (auto* chunk = std::get_if<SnapshotChunk>(&message.body)) {
-        if (chunk->meta.index != disk_.snapshot().index) return;  // gone
+        if (chunk->meta.index != disk_.snapshot().index) return;  // that snapshot was replaced
         const std::string& all = disk_.snapshot_data();
         if (chunk->offset > all.size()) return;
         chunk->data = std::make_shared<const std::string>(all.substr(chunk->offset, chunk_bytes_));
@@ -68,7 +68,8 @@ void Shell::synced(Instant now, WriteId last) {
         held_.pop_front();
     }
     if (installing_ && install_write_ <= last) {
-        // Of several snapshots in one sync only the last counts, and none that came after it.
+        // If one sync covers several snapshots, only the last one is restored. Snapshots written after this
+        // sync do not count.
         machine_->restore(disk_.snapshot_data());
         machine_at_ = installing_->index;
         installing_.reset();

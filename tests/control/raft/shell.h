@@ -26,7 +26,7 @@ class Shell {
 
         virtual void applied(Shell& shell, const Entry& entry, std::string result) = 0;
 
-        // Says that the read with this context may be served now.
+        // Reports that the read with this context may be served now.
         virtual void read(Shell& shell, std::uint64_t context) = 0;
 
         virtual void read_refused(Shell& shell, std::uint64_t context) = 0;

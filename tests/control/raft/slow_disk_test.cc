@@ -1,5 +1,5 @@
-// Elections when every write takes longer than an election timeout: a leader that is elected late is better
-// than none.
+// Tests elections in which every disk write takes longer than the election timeout. Electing a leader late is
+// better than never electing one.
 #include <algorithm>
 #include <chrono>
 #include <cstdint>
@@ -26,10 +26,10 @@ class Nothing : public StateMachine {
     void restore(std::string_view) override {}
 };
 
-// A message takes 1 ms, and what is written while a sync runs waits for the next one.
+// A message takes 1 ms. Data that is written during a sync waits for the next sync.
 class SlowDisks : public Shell::World {
   public:
-    // One sync time for each node.
+    // `syncs` has the sync duration of each node.
     SlowDisks(std::uint64_t seed, std::vector<Duration> syncs) : sync_(std::move(syncs)) {
         Configuration founders;
         for (std::uint64_t id = 1; id <= sync_.size(); ++id)
@@ -44,7 +44,8 @@ class SlowDisks : public Shell::World {
         syncs_.resize(sync_.size());
     }
 
-    // When a leader has committed an entry; nothing when there was none until then.
+    // Returns the time at which a leader has committed an entry, or nothing if that does not happen before
+    // `end`.
     std::optional<Instant> leads_before(Instant end) {
         while (now_ < end) {
             for (const auto& shell : shells_) {
@@ -142,7 +143,7 @@ TEST(SlowDisk, ALeaderIsElectedThoughSomeDisksAreAThousandTimesAsSlowAsOthers) {
     }
 }
 
-// Node 1 of 3.
+// Runs node 1 of a three-node cluster.
 class SlowVotes : public testing::Test {
   protected:
     SlowVotes() {
@@ -163,14 +164,14 @@ class SlowVotes : public testing::Test {
         return get(from, pre ? asked - 1 : asked,
                    VoteResponse{.pre = pre, .granted = true, .asked = {asked}});
     }
-    // What asks for the votes of the next term leaves when the write that comes back is durable.
+    // Starts a campaign for the next term. The vote requests are sent once the returned write is durable.
     WriteId campaign() {
         tick();
         const Effects asked = grant(2, true, core_->term().value + 1);
         EXPECT_EQ(core_->role(), Role::kCandidate);
         return *asked.write;
     }
-    // A candidate whose own vote is durable.
+    // Makes the node a candidate whose own vote is durable.
     void stand() {
         const WriteId vote = campaign();
         core_->step(now_, Persisted{vote});
@@ -220,7 +221,7 @@ TEST_F(SlowVotes, CandidateExtendsItsTimeoutByItsVoteSyncTime) {
     EXPECT_GE(*core_->next_deadline(), now_ + 11 * t_);
 }
 
-// It may be the only one with a log that others vote for.
+// This node may be the only one whose log is recent enough to win an election.
 TEST_F(SlowVotes, TimeoutExtensionAfterAHungVoteIsCapped) {
     const WriteId vote = campaign();
     now_ += 300 * t_;
@@ -260,7 +261,7 @@ TEST_F(SlowVotes, CampaignsAreSpreadMoreWidelyAfterTermsWithoutALeader) {
     EXPECT_LT(longest(), 2 * t_);
 }
 
-// The write of a candidate's own vote may take any time, and does not restart the campaign.
+// Persisting a candidate's own vote may take arbitrarily long, and must not restart the campaign.
 TEST_F(SlowVotes, ACandidateDoesNotCampaignAgainWhileItsOwnVoteIsBeingWritten) {
     const WriteId vote = campaign();
     EXPECT_FALSE(core_->next_deadline());

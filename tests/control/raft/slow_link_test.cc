@@ -35,7 +35,7 @@ class SlowLinkTest : public testing::Test {
         tell(kFar, AppendResponse{.index = {1}});
     }
 
-    // What goes to kFar because of it; the disk is fast.
+    // Applies the event, and returns the resulting messages to kFar. Disk writes complete immediately.
     std::vector<Body> step(Event event) {
         std::vector<Body> sent;
         Effects effects = core_->step(now_, std::move(event));
@@ -55,7 +55,7 @@ class SlowLinkTest : public testing::Test {
         return step(Message{from, kSelf, core_->term(), std::move(body)});
     }
 
-    // One more entry is committed without kFar.
+    // Commits one more entry without kFar.
     void commit() {
         Propose propose;
         propose.commands.push_back({0, 0, std::make_shared<const std::string>("x")});
@@ -67,7 +67,7 @@ class SlowLinkTest : public testing::Test {
         const LogIndex last = core_->applied_index();
         step(Compact{last, last + 1 - kept});
     }
-    // The number of the next round.
+    // Sends the next round of heartbeats, and returns its number.
     std::uint64_t beat() {
         now_ += Options{}.heartbeat;
         step(Tick{});
@@ -109,7 +109,7 @@ TEST_F(SlowTransferTest, StaleHeartbeatDoesNotResendTheChunk) {
     beat();
     beat();
     ASSERT_NE(only_chunk(hear_far(4)), nullptr);
-    EXPECT_TRUE(hear_far(5).empty());  // it left before the chunk that was sent again
+    EXPECT_TRUE(hear_far(5).empty());  // predates the resent chunk
     const auto next = tell(kFar, SnapshotResponse{{5}, 1000});
     ASSERT_NE(only_chunk(next), nullptr);
     EXPECT_EQ(only_chunk(next)->offset, 1000u);
@@ -128,7 +128,7 @@ TEST_F(SlowTransferTest, ANewerSnapshotDoesNotEndATransferThatMakesProgress) {
         ASSERT_NE(only_chunk(next), nullptr);
         EXPECT_EQ(only_chunk(next)->offset, offset);
     }
-    // While the last one is being installed.
+    // The follower is still installing the last chunk.
     for (int i = 0; i < 3; ++i) {
         const auto again = hear_far(beat());
         ASSERT_NE(only_chunk(again), nullptr);
@@ -148,10 +148,11 @@ TEST_F(SlowTransferTest, ADeletedSnapshotIsReplacedByTheNewest) {
     EXPECT_EQ(only_chunk(newest)->offset, 0u);
 }
 
-// It has installed the one before: else it would be sent snapshot after snapshot while there are writes.
+// The peer has installed the previous snapshot. If it did not get entries now, it would receive one snapshot
+// after another for as long as there are writes.
 TEST_F(SlowTransferTest, APeerThatTheLogReachesIsSentEntriesThoughANewerSnapshotIsInFlight) {
     commit();
-    compact(1);  // 6, and its entry stays
+    compact(1);  // snapshot 6; entry 6 stays
     hear_far(beat());
     hear_far(beat());
     ASSERT_EQ(far().snapshot()->meta.index, LogIndex{6});
@@ -189,14 +190,14 @@ TEST(SlowInstall, AFollowerAcknowledgesAResentChunkWhileItsWriteIsPending) {
     const auto* reply = std::get_if<SnapshotResponse>(&again.send.front().body);
     ASSERT_NE(reply, nullptr);
     EXPECT_EQ(reply->index, LogIndex{5});
-    EXPECT_EQ(reply->offset, all.offset);  // nothing new is asked for
+    EXPECT_EQ(reply->offset, all.offset);  // requests nothing new
 
     const Effects durable = core.step(now, Persisted{*installs.write});
     ASSERT_EQ(durable.send.size(), 1u);
     EXPECT_NE(std::get_if<AppendResponse>(&durable.send.front().body), nullptr);
 }
 
-// It has lost its disk, and refuses whatever there is to send.
+// The peer has lost its disk, and rejects everything that the leader can send.
 TEST_F(SlowLinkTest, PeerThatRejectsAcceptedEntriesIsProbedOncePerHeartbeat) {
     for (int i = 0; i < 4; ++i)
         commit();

@@ -1,5 +1,5 @@
-// The simulation (tests/sim/sim_rollout.cc) checks that no rollout does harm. It accepts one that ends
-// without a good reason.
+// The simulation (tests/sim/sim_rollout.cc) checks that rollouts do no harm, but it tolerates a rollout that
+// aborts without a good reason.
 #include "control/rollout/coordinator.h"
 
 #include <gtest/gtest.h>

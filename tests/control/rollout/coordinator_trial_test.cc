@@ -33,7 +33,7 @@ class Rollout {
             continue;
         return next_.canaries;
     }
-    // Returns the last line.
+    // Runs the rollout to its end, and returns the last line of output.
     std::string finish() {
         while (step())
             continue;
@@ -235,7 +235,7 @@ TEST(Commit, IsPartialIfItsWaitIsInterrupted) {
     EXPECT_EQ(rollout.outcome(), Command::Outcome::kPartial);
 }
 
-// Makes the report of a member of a group whose guarded routes get 20 requests a second.
+// Turns the report into that of a member of a group whose guarded routes get 20 requests per second.
 void join_group(Report& report, const std::string& group, const std::string& leader) {
     report.changed_groups.push_back(group);
     report.counts.all.requests = report.counts.millis / 50;
@@ -253,7 +253,7 @@ TEST(Trial, HasALeaderOfEachChangedGroupAsACanary) {
         join_group(report, "a", "1");
         join_group(report, "b", "2");
         if (report.process == "3") report.health.leads = {"another"};
-        // This leader runs an older program.
+        // This leader runs an older release.
         if (report.process == "2") report.changed_groups.clear();
     };
     EXPECT_THAT(rollout.canaries(), ElementsAre("1", "2"));

@@ -135,7 +135,7 @@ TEST(Report, CarriesHealth) {
     EXPECT_EQ(read.health, report.health);
 }
 
-// The control plane takes each write at once, unless it is `down`.
+// The control plane accepts each write immediately, unless it is `down`.
 class ReportedHealth : public testing::Test {
   protected:
     ReportedHealth() {

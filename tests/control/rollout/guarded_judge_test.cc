@@ -26,7 +26,8 @@ std::shared_ptr<RouteLayout> guarding(const std::vector<RouteId>& routes = {kPay
     return layout;
 }
 
-// Sidecar 0 leads, and gets all payments. The shares say how many of them get `status`.
+// Sidecar 0 is the leader, and gets all payments. `before` and `on_trial` are the fractions that get `status`
+// under the old and the new version.
 Pattern payments(double before, double on_trial, int status) {
     return [=](Sidecar& one) {
         one.send(kOpen, 20);

@@ -10,7 +10,7 @@ namespace {
 using testing::HasSubstr;
 using namespace trials;  // NOLINT: the tools of this file
 
-// Describes one second at one sidecar.
+// Describes one second of traffic at one sidecar.
 struct Traffic {
     double failing = 0;
     int status = 500;
@@ -183,7 +183,7 @@ TEST(Judge, CommitsAFixThatEndsAStormOfRetriesOrRedirects) {
         EXPECT_TRUE(trial(canaries_have({}, {1, status, "", 400}, 1)).committed()) << status;
 }
 
-// Each sidecar fails 0.1% of its requests, and about once a minute half of a second's requests.
+// Each sidecar fails 0.1% of its requests. About once a minute, it fails half of its requests for one second.
 TEST(Judge, RollsBackAtMostOneOf400HealthyTrialsWithBursts) {
     const int count = at_full_size() ? 2000 : 400;
     const Pattern bursts = [](Sidecar& one) { one.send(1, 20, one.random->below(60) == 0 ? 0.5 : 0.001); };

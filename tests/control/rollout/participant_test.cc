@@ -1,4 +1,4 @@
-// Tries what takes too long with real processes, and what sim_rollout does not vary.
+// Tests cases that take too long with real processes, and cases that sim_rollout does not vary.
 #include "control/rollout/participant.h"
 
 #include <gmock/gmock.h>
@@ -14,7 +14,7 @@ using testing::HasSubstr;
 // Carries out each effect at once. The control plane has `key` and `other_keys`.
 class Shell : public testing::Test {
   protected:
-    // Advances to this time since the last start.
+    // Advances the clock to `since_start` after the last start.
     void run(Duration since_start) {
         now = start + since_start;
         while (const auto effect = core->poll(now, condition))

@@ -12,7 +12,8 @@ namespace {
 using testing::HasSubstr;
 using namespace trials;  // NOLINT: the tools of this file
 
-// Route 1 is busy and well. Route 2 has a request each `seconds`, which the new version treats as told.
+// Route 1 is busy and healthy. Route 2 gets one request every `seconds` seconds, and the new version responds
+// to the fraction `share` of them with `status`.
 Pattern rare_route(int status, int seconds = 2, double share = 1) {
     return [=](Sidecar& one) {
         one.send(1, 200);
@@ -96,7 +97,7 @@ TEST(RouteJudge, RollsBackANewRouteThatFails) {
 }
 
 TEST(RouteJudge, FailuresThatOnlyMoveBetweenRoutesAreIgnored) {
-    // The good requests and the bad ones go to these routes, under the old and under the new version.
+    // The routes that get the good and the bad requests, under the old version (from) and the new one (to).
     struct Move {
         RouteId good_from, bad_from, good_to, bad_to;
     };
@@ -126,8 +127,9 @@ TEST(RouteJudge, ComparesALeadingCanaryWithItsPastBecauseTheOthersForwardToIt) {
     EXPECT_TRUE(trial(pattern, {.old_routes = layout}).undone());
 }
 
-// Each sidecar has 20 requests a second and the bursts of judge_test.cc. Half of the requests go to 20
-// routes. Everywhere, each 50th route fails a third of its requests, and each 97th rejects all.
+// Each sidecar gets 20 requests per second, with the failure bursts of judge_test.cc. Half of the requests go
+// to 20 routes. On all sidecars, every 50th route fails a third of its requests, and every 97th rejects all
+// of them.
 void many_routes(Sidecar& one) {
     const double failing = one.random->below(60) == 0 ? 0.5 : 0.001;
     for (int i = 0; i < 20; ++i) {

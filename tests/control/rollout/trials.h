@@ -19,7 +19,7 @@ inline bool at_full_size() {
     return std::getenv("OUTRIDER_LONG") != nullptr;
 }
 
-// A route's id is its number. Route 0 stands for requests that match no route.
+// A route's id is its number. Route 0 represents requests that match no route.
 inline std::string key_of(RouteId route) {
     return "in/r" + std::to_string(route);
 }
@@ -34,7 +34,8 @@ inline std::shared_ptr<RouteLayout> layout_with(const std::vector<RouteId>& rout
     return layout;
 }
 
-// Describes one sidecar in the second that a Pattern is asked about. The canary phase begins after second 0.
+// Describes one sidecar during the second for which a Pattern is called. The canary phase begins after second
+// 0.
 struct Sidecar {
     int index = 0;
     int second = 0;
@@ -66,7 +67,7 @@ struct Sidecar {
     }
     void send_unrouted(int requests) { send(kUnrouted, requests, 1, 404, "no route matched"); }
 
-    // Returns 1 in each `seconds`-th second.
+    // Returns 1 once every `seconds` seconds, and 0 otherwise.
     int every(int seconds) const { return second % seconds == 0 ? 1 : 0; }
 };
 
@@ -75,7 +76,7 @@ using Pattern = std::function<void(Sidecar&)>;
 
 struct Conditions {
     int sidecars = 3;
-    int canaries = 1;  // the first ones
+    int canaries = 1;  // the first sidecars
 
     // The planned length of the canary phase, in seconds.
     int watch = 60;

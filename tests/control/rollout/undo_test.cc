@@ -1,4 +1,5 @@
-// Runs commands against a real store, with sidecars that are only keys. tests/sim/sim_rollout.cc adds races.
+// Runs commands against a real store, in which sidecars exist only as keys. tests/sim/sim_rollout.cc also
+// covers races.
 #include "control/rollout/undo.h"
 
 #include <gtest/gtest.h>
@@ -290,7 +291,7 @@ TEST_F(UndoTest, ComparesWithTheLastVersionInUseIfCurrentIsDamaged) {
 
 TEST_F(UndoTest, ChoosesANumberThatEverySidecarFollows) {
     commit(1, "good");
-    // These numbers follow a restore, a false report, and a false `current`.
+    // Sidecars can serve such numbers after a restore, a false report, or a false `current`.
     const std::uint64_t served[] = {9, 10 + kNumberGapMax, 10 + 2 * kNumberGapMax, 1'000'000'000, kNumberMax};
     for (const std::uint64_t number : served)
         report(std::to_string(number), number);

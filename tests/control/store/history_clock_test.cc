@@ -9,7 +9,7 @@ using namespace std::chrono_literals;
 constexpr Instant kStart{1000s};
 constexpr std::uint64_t kMax = 1000;
 
-// What the clock sees of a store with little in it.
+// Returns the usage of a nearly empty store.
 HistoryClock::Usage small(std::int64_t revision, std::int64_t compacted = 0) {
     return {{revision}, {compacted}, 10, 5};
 }
@@ -44,7 +44,7 @@ TEST(HistoryClock, AnIdleStoreIsCompactedOnce) {
 TEST(HistoryClock, HistoryAboveItsBoundIsCutToHalfOfIt) {
     HistoryClock clock(1h, kMax);
     clock.note(kStart, {1});
-    // The newest values take 200 of 1000: history may take 400.
+    // The latest values use 200 of 1000 bytes, so the history may use 400.
     EXPECT_EQ(clock.due(kStart, {{101}, {1}, 600, 400}), std::nullopt);
     EXPECT_EQ(clock.due(kStart, {{101}, {1}, 1000, 800}), Revision{101 - 25})
         << "200 of 800, a quarter, stay";
@@ -78,7 +78,7 @@ TEST(HistoryClock, AsksAgainForACompactionThatWasLost) {
     EXPECT_EQ(clock.due(kStart, full), Revision{75});
     EXPECT_EQ(clock.due(kStart + 10ms, full), std::nullopt) << "it is on its way";
     EXPECT_EQ(clock.due(kStart + HistoryClock::kRetryAfter, full), Revision{75});
-    // Applied: the next one may follow at once.
+    // The compaction has been applied, so the next one may follow immediately.
     EXPECT_EQ(clock.due(kStart + 1010ms, {{200}, {75}, 1000, 1000}), Revision{200 - 31});
 }
 

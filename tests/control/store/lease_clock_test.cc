@@ -66,7 +66,7 @@ TEST(LeaseClock, NewLeaderExtendsEveryLeaseByItsTtlPlusAnElection) {
     leases.grant({1}, 10, 1);
     leases.grant({2}, 20, 1);
     LeaseClock clock;
-    clock.granted(t0, {9}, 1);  // of an earlier time as leader
+    clock.granted(t0, {9}, 1);  // from an earlier leadership
     clock.lead(t0, leases, 1s);
     EXPECT_EQ(clock.size(), 2U);
     EXPECT_TRUE(clock.expired(t0 + 10s, 9).empty());

@@ -1,7 +1,8 @@
-// Random commands against a model so simple that it is right: every state that ever was, kept whole.
+// Runs random commands against the store and against a trivial model, which keeps a full copy of every past
+// state.
 //
-// At every step the store's responses, its watchers' events and its snapshots must be what the model says. A
-// failing seed is printed and replays exactly.
+// At every step, the store's responses, its watchers' events and its snapshots must match the model. A
+// failing seed is printed, and reproduces the failure exactly.
 #include <deque>
 #include <map>
 
@@ -35,7 +36,7 @@ struct Model {
 
     State& now() { return states[revision]; }
 
-    // The state that changes at the next revision.
+    // Returns a copy of the current state, to be modified for the next revision.
     State begin() { return now(); }
     void commit(State next, const std::vector<Change>& made) {
         if (made.empty()) return;
@@ -68,7 +69,7 @@ struct Model {
 
 class Property : public ::testing::TestWithParam<std::uint64_t> {
   protected:
-    // Few keys, some with common beginnings, so that commands meet.
+    // Returns one of a few keys, some with common prefixes, so that commands overlap.
     std::string key() {
         std::string k(1, static_cast<char>('a' + random.below(4)));
         if (random.below(2) != 0) k += std::to_string(random.below(many ? 500 : 6));
@@ -108,8 +109,8 @@ class Property : public ::testing::TestWithParam<std::uint64_t> {
 
     struct Watched {
         WatchRequest request;
-        std::int64_t from;  // the first revision that it gets
-        std::int64_t next;  // of the next change that it must get
+        std::int64_t from;  // first revision to deliver
+        std::int64_t next;  // revision of next expected change
         std::vector<Change> got;
     };
 
@@ -120,8 +121,8 @@ class Property : public ::testing::TestWithParam<std::uint64_t> {
     WatchHub::Options options{.watchers_max = 50, .batch_bytes = 40, .scan_max = 7};
     WatchHub hub{options};
     std::map<std::uint64_t, Watched> watched;
-    std::unique_ptr<HashWalk> walk;  // holds up what compaction would collect
-    std::uint64_t walk_digest = 0;   // that it must find
+    std::unique_ptr<HashWalk> walk;  // pins what compaction would collect
+    std::uint64_t walk_digest = 0;   // the walk's expected result
 };
 
 void Property::put_one() {
@@ -221,7 +222,8 @@ void Property::lease() {
     hub.applied(apply(LeaseRevokeRequest{{id}}).events);
 }
 
-// Also with commands applied while it is being written: it must be of the moment in which it began.
+// Commands may be applied while the snapshot is being written. It must still reflect the moment at which it
+// began.
 void Property::snapshot_and_restore() {
     walk.reset();
     if (random.below(4) == 0) return;
@@ -254,8 +256,8 @@ void Property::snapshot_and_restore() {
     ASSERT_EQ(bytes, now);
 }
 
-// A walk runs while commands are applied and history is compacted. The garbage it pinned is collected in
-// small pieces.
+// A walk runs while commands are applied and history is compacted. The garbage that it pinned is collected in
+// small steps.
 void Property::walk_and_collect() {
     Store& store = *apply.store;
     if (!walk && random.below(2) == 0) {

@@ -8,7 +8,7 @@
 namespace outrider::store::test::snapshot_test {
 namespace {
 
-// Large enough for several frames.
+// Fills the store with enough data for a snapshot of several frames.
 void fill(Driver& apply) {
     apply(LeaseGrantRequest{{7}, 60});
     apply(SessionOpenRequest{});

@@ -86,7 +86,7 @@ TEST(Store, RangeIsLimitedSortedAndFiltered) {
     EXPECT_FALSE(result.more);
 }
 
-// A mebibyte a value, so that the bound is met after a few dozen.
+// Each value is 1 MiB, so that a few dozen reads reach the limit.
 TxnRequest reads_of(const RangeRequest& range, int times) {
     TxnRequest txn;
     txn.success.push_back({put("new", "1")});
@@ -113,7 +113,7 @@ TEST(Store, ATransactionWhoseResponseIsTooLargeIsRefusedWhole) {
     EXPECT_EQ(status_of(apply(reads_of(keys, 100))), Status::kOk);
 }
 
-// A transaction runs in one go, on every member at once.
+// A transaction runs without interruption, and on every member at the same time.
 TEST(StoreAtScale, TheRecordsThatATransactionScansAreBounded) {
     Driver apply;
     constexpr int kKeys = 100'000;
@@ -215,7 +215,7 @@ TEST(Store, ComparesEachTargetInEachWay) {
     Driver apply;
     apply(LeaseGrantRequest{{7}, 60});
     apply(put("a", "m", 7));
-    apply(put("a", "m", 7));  // create 2, mod 3, version 2
+    apply(put("a", "m", 7));  // create=2, mod=3, version=2
     struct Row {
         Compare::Target target;
         std::int64_t number;
@@ -352,7 +352,7 @@ TEST(Store, CompactionDropsRecordsThatAreNoLongerReadable) {
 }
 
 TEST(Store, ReportsTheSizeOfItsHistory) {
-    constexpr std::uint64_t kOne = 64 + 2;  // a record with a key and a value of a byte each
+    constexpr std::uint64_t kOne = 64 + 2;  // 1-byte key, 1-byte value
     Driver apply;
     apply(put("a", "1"));  // 2
     apply(put("b", "1"));  // 3
@@ -419,8 +419,8 @@ TEST(Store, RevokingALeaseDeletesItsKeysInOneRevision) {
         << "expired twice is no error";
 }
 
-// The leader proposes an expiry before it has applied what stands in front of it in the log. Found by
-// sim_store.
+// The leader proposes an expiry before it has applied the entries that precede it in the log. sim_store found
+// this bug.
 TEST(Store, AnExpiryDoesNotTakeTheNextGrantOfItsId) {
     Driver apply;
     apply(LeaseGrantRequest{{7}, 2});
@@ -505,7 +505,7 @@ TEST(Sessions, ARetriedCommandTakesEffectOnce) {
     c.sequence = 2;
     c.request = with_prev;
     apply.run(c);
-    // Also after a restart from a snapshot.
+    // The same holds after a restart from a snapshot.
     apply.store = restore(snapshot(*apply.store));
     EXPECT_EQ(std::get<PutResponse>(apply.run(c).response.body).prev_kv->value, "other");
     EXPECT_EQ(only_value(*apply.store, get("a")), "2");

@@ -14,7 +14,7 @@ namespace {
 
 using Kind = WatchBatch::Kind;
 
-// Plays the shell and the client of one stream, and checks each notification against all writes.
+// Acts as both the shell and the client of one stream, and checks each notification against all writes.
 class Stream {
   public:
     explicit Stream(std::uint64_t seed) : random_(seed) {}
@@ -48,7 +48,7 @@ class Stream {
         }
     }
 
-    // No watched key changes any more, so only the progress logic can end an open request.
+    // Watched keys no longer change, so only the progress logic can complete a pending request.
     void finish() {
         for (std::int64_t i = 0; i < kAhead; ++i)
             write("unwatched");

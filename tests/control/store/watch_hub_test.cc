@@ -24,7 +24,8 @@ struct Watching : Driver {
         hub.applied((*this)(std::move(request)).events);
     }
     WatchId watch(WatchRequest request) { return *hub.add(*store, std::move(request)); }
-    // All that is ready, as "revision:key" with "-" before a deletion; "|" ends a batch, "+" a fragment.
+    // Returns all ready events as "revision:key", with "-" before a deletion. "|" ends a batch, and "+" ends
+    // a fragment.
     std::string drain() {
         std::string out;
         while (const auto id = hub.next_ready()) {
@@ -79,7 +80,8 @@ TEST(WatchHub, WaitsForAFutureRevision) {
     EXPECT_EQ(w.drain(), "4:a 5:a |");
 }
 
-// A follower that lacked too much gets the leader's snapshot: what lies between never went through applied().
+// A follower that is too far behind gets the leader's snapshot, so the changes in between never pass through
+// applied().
 TEST(WatchHub, ARestoredStoreIsReadFromWhereEachWatcherWas) {
     Watching w;
     w.write(put("a", "1"));   // 2
@@ -92,7 +94,7 @@ TEST(WatchHub, ARestoredStoreIsReadFromWhereEachWatcherWas) {
     const Revision before = w.store->revision();
     w.store = std::move(other.store);
     w.hub.restored(before, *w.store);
-    // In no order among watchers.
+    // The order among watchers is unspecified.
     EXPECT_THAT(w.drain(), AnyOf("3:a 4:a 5:a 6:a |5:a 6:a |", "5:a 6:a |3:a 4:a 5:a 6:a |"));
     w.index = 10;
     for (int i = 0; i < 3; ++i)

@@ -1,4 +1,4 @@
-// Single rules of control/swim. tests/sim/sim_swim.cc plays whole clusters.
+// Tests individual rules of control/swim. tests/sim/sim_swim.cc simulates whole clusters.
 #include "control/swim/swim.h"
 
 #include <algorithm>

@@ -47,7 +47,7 @@ TEST_F(BatchFilter, BatchesOnlyEligibleRequests) {
         {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", kAlone},  // no body
         {"PUT /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 2\r\n", kAlone},
         {"GET /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", kAlone},
-        {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n", kAlone},  // of no type
+        {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n", kAlone},  // no Content-Type
     };
     for (const auto& [head, gathered] : rows)
         EXPECT_EQ(gathers(head), gathered) << head;
@@ -66,7 +66,7 @@ TEST_F(BatchFilter, KeyThatTheRouteDoesNotStoreIsLeftForTheService) {
     one_.keyed = true;
     one_.route.batch->atomic = true;
     EXPECT_TRUE(gathers(post("X-Once: 1\r\n")));
-    // The service would take one client's key for the key of the whole call.
+    // The service would mistake one client's idempotency key for the key of the whole call.
     EXPECT_FALSE(gathers(post("X-Once: 1\r\nIdempotency-Key: \"1\"\r\n")));
 }
 

@@ -40,7 +40,7 @@ struct Call {
         shape.envelope = envelope;
         return splitter.emplace(shape).split(pointers, response);
     }
-    // "status body" of each part of a call that got 200, or "error: …".
+    // Returns "status body" for each part of a call that got a 200, or "error: …".
     std::vector<std::string> parts(std::string_view response, bool envelope = false) {
         const auto result = split(response, envelope);
         if (!result) return {"whole: " + result.error().message};
@@ -65,7 +65,7 @@ TEST(BatchAdmission, ItemIsExactlyOneJsonValue) {
     const std::string too_deep = std::string(70, '[') + std::string(70, ']');
     const struct {
         std::string body;
-        std::string reason;  // empty: a member
+        std::string reason;  // empty if admitted
     } rows[] = {
         {R"({"a":1})", ""},
         {R"(  [1, 2]  )", ""},
@@ -96,7 +96,7 @@ TEST(BatchAdmission, ItemIsExactlyOneJsonValue) {
         {"18446744073709551616", ""},
         {"-100000000000000000000000", ""},
         {R"({"a":1e400,"b":[1E-9999,0.12345678901234567890123e+1000]})", ""},
-        {R"("\ud800")", ""},  // half a character, as JavaScript writes it
+        {R"("\ud800")", ""},  // lone surrogate, as from JavaScript
         {R"(["\udc00x","\\","\ud83d"])", ""},
         {"1.e400", "a number in it is malformed"},
         {"-", "a number in it is malformed"},
@@ -434,7 +434,7 @@ TEST(BatchJsonField, RenumberMatchesResultsInAnyOrder) {
     }
 }
 
-// A value of every kind, with whitespace and strings that look like structure.
+// Returns a random JSON value of any type, with whitespace, and with strings that look like JSON syntax.
 std::string random_value(Random& random, int depth) {
     const std::string space(random.below(3), ' ');
     enum Type { kNull, kBoolean, kInteger, kFloat, kString, kContainer };
@@ -486,7 +486,7 @@ TEST(BatchSplitter, JoinAndSplitRoundTrip) {
         for (const BatchFormat format : {kArray, kNdjson}) {
             Call call(format, values);
             const std::string body = call.body();
-            const auto result = call.split(body);  // an application that echoes
+            const auto result = call.split(body);  // the service echoes the body
             ASSERT_TRUE(result) << body << ": " << result.error();
             for (std::size_t i = 0; i < values.size(); ++i) {
                 ASSERT_EQ(result->parts[i].joined(), values[i]);

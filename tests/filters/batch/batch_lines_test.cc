@@ -45,7 +45,7 @@ TEST(JoinablePoints, EveryPointNeedsATimestamp) {
         {"# a comment\nm v=1 1", 1},
         {R"(m\ n,t=a\ b k\ l=1 1)", 1},
         {R"(m s="a 5 \" b=\\",t="" 1)", 1},
-        {"m v=oops 1", 1},  // the server judges values
+        {"m v=oops 1", 1},  // the server validates values
         {"m v=1", 0},
         {"m v=1 ", 0},
         {"m v=1 -", 0},

@@ -228,9 +228,9 @@ TEST(BatchQueue, MembersAreSpreadOverTheFreeEndpoints) {
     EXPECT_THAT(next(queue), ElementsAre(6));
 }
 
-// One process keeps `at_once` requests going, and needs `each` to follow a response with a request. It takes
-// the connection that has been idle longest. The server needs no time. The run begins with a request on every
-// connection.
+// Models a client process that keeps `at_once` requests in flight, and needs the time `each` to send a new
+// request after a response. It uses the connection that has been idle longest. The server responds instantly.
+// The run begins with a request on every connection.
 struct Served {
     std::size_t calls = 0;
     std::size_t delayed = 0;  // calls that stalled the client
@@ -355,7 +355,7 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
     }
 }
 
-// Clients in a closed loop against a service that works on one call after the other.
+// Models closed-loop clients against a service that processes one call at a time.
 struct Rate {
     double responses_per_second = 0;
     double p50_ms = 0;

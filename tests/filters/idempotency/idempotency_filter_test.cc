@@ -20,7 +20,7 @@ class IdempotencyFilter : public testing::Test {
     }
     std::vector<config::Selector>& scope() { return one_.route.idempotency->scope; }
 
-    // The digest under which the key "1" is kept.
+    // Returns the digest under which the idempotency key "1" is stored.
     std::string kept(const std::string& fields = "", const std::string& host = "h") {
         const FilterStatus result =
             one_.ask(*filter_, "POST /pay HTTP/1.1\r\nHost: " + host +
@@ -41,7 +41,7 @@ class IdempotencyFilter : public testing::Test {
 
 class SelectedKey : public IdempotencyFilter {
   protected:
-    // Returns the key as an operator types it, or what became of the request.
+    // Returns the key as an operator would type it, or the request's outcome if it has no key.
     std::string key(std::vector<Selector> parts, const std::string& query, const std::string& fields = "") {
         one_.route.idempotency->key = std::move(parts);
         const FilterStatus status =

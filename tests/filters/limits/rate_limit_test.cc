@@ -38,7 +38,7 @@ TEST(RateLimit, ABurstIsAllowedAtOnceAndThenTheRate) {
         const RateDecision decision = bucket.take(scale, t0 + row.at);
         EXPECT_EQ(decision.allowed, row.allowed) << row.at.count();
         EXPECT_EQ(decision.remaining, row.remaining) << row.at.count();
-        // A tick is up to 4 ns; a wait is never too short, which the next test shows.
+        // A tick is up to 4 ns. The next test shows that a wait is never too short.
         EXPECT_LE(std::abs((decision.retry_after - row.retry_after).count()), 4) << row.at.count();
         EXPECT_LE(std::abs((decision.reset - row.reset).count()), 4) << row.at.count();
     }
@@ -82,7 +82,7 @@ TEST(RateLimit, TheRateIsExactOverLongTimes) {
         RateBucket bucket;
         constexpr int kTakes = 1'000'000;
         Instant now = t0;
-        for (int i = 0; i < kTakes + 5; ++i) {  // asks again exactly when it was told to
+        for (int i = 0; i < kTakes + 5; ++i) {  // retries exactly after retry_after
             RateDecision decision = bucket.take(scale, now);
             if (decision.allowed) continue;
             now += decision.retry_after;
@@ -190,7 +190,7 @@ TEST(RateTable, AMillionRandomKeysStayBounded) {
     EXPECT_LE(bytes, 1000 * kRateBytesPerKey + 64);
     Instant now = t0;
     for (int i = 0; i < 1'000'000; ++i) {
-        now += 100us;  // 10,000 keys a second, each active for a second
+        now += 100us;  // 10,000 one-second keys per second
         table.take(random.next(), now);
         ASSERT_LE(table.keys(), 1000u);
     }
@@ -198,7 +198,7 @@ TEST(RateTable, AMillionRandomKeysStayBounded) {
     EXPECT_GT(table.overflowed(), 800'000u);
 
     for (int i = 0; i < 200'000; ++i) {
-        now += 2ms;  // 500 a second fit
+        now += 2ms;  // 500 per second fit
         const std::uint64_t before = table.overflowed();
         table.take(random.next(), now);
         ASSERT_TRUE(i <= 2000 || table.overflowed() == before) << i;
@@ -206,7 +206,7 @@ TEST(RateTable, AMillionRandomKeysStayBounded) {
     EXPECT_LT(table.keys(), 800u);
 }
 
-// The same decisions as a table without a bound, through evictions and shifts.
+// Despite evictions and shifts, the table must make the same decisions as an unbounded one.
 TEST(RateTable, DroppingFullBucketsChangesNoDecision) {
     for (std::uint64_t seed = 0; seed < 20; ++seed) {
         Random random(seed);
@@ -216,7 +216,7 @@ TEST(RateTable, DroppingFullBucketsChangesNoDecision) {
         Instant now = t0;
         for (int i = 0; i < 20'000; ++i) {
             now += Duration(static_cast<Duration::rep>(random.below(20'000'000)));
-            // Few values, many of them at the end of the range: chains that wrap around.
+            // Use few keys, many of them near the end of the hash range, so that probe chains wrap around.
             const std::uint64_t small = random.below(200);
             const std::uint64_t key = small % 2 == 0 ? ~small : mix64(small + 1);
             const std::uint64_t overflowed = table.overflowed();

@@ -7,7 +7,8 @@
 
 namespace outrider::filters {
 
-// Returns the requests in the window less its retries. With a ratio of 1, each request pays for one retry.
+// Returns the number of requests in the window minus the number of retries. With a ratio of 1, each request
+// pays for one retry.
 inline std::int64_t window_balance(RetryBudget budget, Instant now) {
     budget.configure(1, 0);
     std::int64_t balance = 0;

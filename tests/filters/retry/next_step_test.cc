@@ -122,7 +122,7 @@ TEST_F(NextStep, AnyRequestThatAnotherServiceRefusedIsResent) {
                      });
     }
     EXPECT_EQ(attempts_until_end(refused, {.other_endpoint = true}), 65U);
-    // The refusals leave the implicit retry unspent.
+    // The refusals do not use up the implicit retry.
     check({}, {{kReset, kGet, reconnects(Why::kImplicitRetry, 10ms), {.attempts = 3, .misdirected = 2}}});
 }
 
@@ -332,7 +332,7 @@ TEST_F(NextStep, TheHistoryBoundsEveryKindOfResend) {
     EXPECT_EQ(attempts_until_end(unsent(End::kConnectFailed), late), 7u);
 }
 
-// Returns every result, also those that no upstream can cause.
+// Returns every possible result, including those that a real upstream cannot cause.
 std::vector<AttemptResult> all_results() {
     std::vector<AttemptResult> results;
     for (int end = 0; end <= static_cast<int>(End::kOther); ++end) {

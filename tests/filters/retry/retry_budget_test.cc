@@ -111,7 +111,7 @@ TEST(RetryBudget, FractionalFloorHoldsOnAverageAndNeverDoublesInASecond) {
     }
 }
 
-// The ratio alone allows two a second here, the floor 2.5.
+// The ratio alone allows 2 retries per second here, and the floor allows 2.5.
 TEST(RetryBudget, WhatTheRatioGrantsIsTakenFromTheFloorToo) {
     RetryBudget budget(0.12, 2.5);
     int granted = 0;
@@ -137,7 +137,8 @@ TEST(RetryBudget, TotalOutageAddsAFifthMoreLoadAndUsesNearlyAllTheBudget) {
     EXPECT_GE(offered, 1.19 * incoming);
 }
 
-// The bounds of the header against exact times, for every window and every interval of a random run.
+// Checks the bounds that retry_budget.h documents against exact timestamps, for every window and every
+// interval of a random run.
 class BudgetRun {
   public:
     BudgetRun(std::uint64_t seed, double ratio, double floor)
@@ -178,11 +179,11 @@ class BudgetRun {
         return traffic == kBursts ? random_.below(20) : random_.below(4);
     }
 
-    static std::size_t until(const std::vector<Instant>& times, Instant end) {  // in (-inf, end]
+    static std::size_t until(const std::vector<Instant>& times, Instant end) {  // counts times up to `end`
         return static_cast<std::size_t>(std::upper_bound(times.begin(), times.end(), end) - times.begin());
     }
 
-    // The last second, at a grant.
+    // Checks the bound for the last second. Call this when a retry is granted.
     void check_window() {
         const std::size_t retries = granted_.size() - until(granted_, now_ - 1s);
         const std::size_t requests = requests_.size() - until(requests_, now_ - 1s);

@@ -178,7 +178,7 @@ TEST_F(RetryCase, RetryAfterIsTheMinimumWaitAndALongOneIsPassedOn) {
     const struct {
         Duration retry_after;
         Duration least;
-        Duration most;  // 0 = not repeated
+        Duration most;  // 0 = not retried
     } rows[] = {{0s, 0s, 1s},  {1s, 1s, 2s},       {4500ms, 4500ms, 5s}, {5s, 5s, 5s},
                 {-1s, 0s, 1s}, {5s + 1ns, 0s, 0s}, {24h, 0s, 0s}};
     limits.backoff_base = 1s;
@@ -309,12 +309,12 @@ TEST(RetryAfter, DateArithmeticIsCorrect) {
         {"Thu, 29 Feb 2024 23:59:59 GMT", 1709251199},
         {"Fri, 01 Mar 2024 00:00:00 GMT", 1709251200},
         {"Tue, 29 Feb 2000 12:00:00 GMT", 951825600},
-        {"Wed, 31 Dec 2025 23:59:60 GMT", 1767225600},  // a leap second is the next minute's first
+        {"Wed, 31 Dec 2025 23:59:60 GMT", 1767225600},  // leap second: the next minute
         {"Mon, 01 Jan 2400 00:00:00 GMT", 13569465600},
         {"Thu Jan  1 00:00:05 1970", 5},
         {"Wed Nov 16 08:49:37 1994", 784111777 + 10 * 86400},
         {"Friday, 01-Mar-24 00:00:00 GMT", 1709251200},
-        {"Mon, 29 Feb 2024 23:59:59 GMT", 1709251199},  // the day of the week is not looked at
+        {"Mon, 29 Feb 2024 23:59:59 GMT", 1709251199},  // the weekday is ignored
     };
     for (const auto& row : rows) {
         EXPECT_EQ(parse_at(row.value, row.unix_seconds), std::optional<Duration>(0s)) << row.value;

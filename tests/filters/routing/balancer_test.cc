@@ -28,7 +28,7 @@ std::uint64_t hash_of_key(int key) {
     return key_hash("key-" + std::to_string(key));
 }
 
-// How often each endpoint is picked in `picks` requests, each with a key of its own.
+// Returns how often each endpoint is picked in `picks` requests, each with a different key.
 std::vector<int> count_picks(Balancer& balancer, std::size_t endpoints, int picks,
                              Usable usable = Usable::all(), std::uint64_t seed = 7) {
     Random random(seed);
@@ -41,7 +41,7 @@ std::vector<int> count_picks(Balancer& balancer, std::size_t endpoints, int pick
     return counts;
 }
 
-// Which endpoint id each of `keys` keys maps to.
+// Returns the endpoint ID to which each of `keys` keys maps.
 std::vector<std::string> map_keys(BalancerKind kind, const std::vector<std::string>& endpoints, int keys,
                                   Usable usable = Usable::all()) {
     const auto balancer = make_balancer(kind, endpoints);
@@ -79,7 +79,7 @@ TEST(Balancer, PicksTheOnlyEndpointAlways) {
 }
 
 TEST(Balancer, SpreadsEvenly) {
-    // Largest deviation from the mean that each algorithm is allowed, in per cent.
+    // The largest allowed deviation from the mean for each algorithm, in percent.
     const std::map<BalancerKind, double> bound = {
         {BalancerKind::kRoundRobin, 0.1}, {BalancerKind::kLeastRequest, 6}, {BalancerKind::kMaglev, 6}};
     for (const BalancerKind kind : kAllKinds) {
@@ -192,7 +192,8 @@ TEST(LeastRequest, PrefersTheLessLoadedOfTwo) {
     for (int i = 0; i < 64000; ++i) {
         busy += balancer->pick(0, load, Usable::all(), random) == 0u ? 1 : 0;
     }
-    // Only exploration: one in kExploreOneIn skips the comparison, half of those draw the busy one.
+    // Only exploration picks the busy endpoint: one in kExploreOneIn picks skips the comparison, and half of
+    // those draw it.
     EXPECT_NEAR(busy, 500, 120);
 }
 
@@ -210,7 +211,7 @@ TEST(LeastRequest, CostIsTheDocumentedFormula) {
     EXPECT_DOUBLE_EQ(least_request_cost({3, 10}, other), 4 * kLatencyFloorUs);
 }
 
-// A closed loop of 64 requests against servers of which one is four times as slow.
+// Runs a closed loop of 64 requests against four servers, one of which is four times as slow.
 TEST(LeastRequest, GivesASlowEndpointFewerRequests) {
     const auto balancer = make_balancer(BalancerKind::kLeastRequest, make_endpoints(4));
     Random random(9);

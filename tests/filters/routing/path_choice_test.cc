@@ -1,4 +1,5 @@
-// Tests which spelling of a path goes upstream. tests/fuzz/path_fuzz.cc checks the same rule with an oracle.
+// Tests which spelling of a path is sent upstream. tests/fuzz/path_fuzz.cc checks the same rule with an
+// oracle.
 #include "filters/routing/path_choice.h"
 
 #include <initializer_list>

@@ -1,4 +1,5 @@
-// Tests how few candidates a search has. tests/proxy/snapshot/routing_test.cc tests that it misses none.
+// Tests that a search yields few candidates. tests/proxy/snapshot/routing_test.cc tests that it does not miss
+// any.
 #include "filters/routing/route_index.h"
 
 #include <string>

@@ -5,7 +5,7 @@
 namespace outrider::proxy::unknown_key_log_test {
 namespace {
 
-// Adds a page with the keys from `first` to before `end`, and returns how many keys are named.
+// Adds a page with the keys in [first, end), and returns how many keys the log names.
 std::size_t named(UnknownKeyLog& log, std::size_t first, std::size_t end, const char* cursor = "") {
     idempotency::KeyPage page{.keys = {}, .cursor = cursor};
     for (std::size_t number = first; number < end; ++number)

@@ -33,7 +33,7 @@ TEST(DnsRefresh, AnEndpointThatBecomesUnhealthyCausesOneEarlyLookup) {
     EXPECT_EQ(refresh.next(), t0 + 6s);
 }
 
-// The server that accepts connections again may belong to another service.
+// When the address accepts connections again, it may belong to another service.
 TEST(DnsRefresh, AFastReturnDoesNotCancelTheEarlyLookup) {
     DnsRefresh refresh;
     refresh.on_resolved(t0, kTwo, 600s);

@@ -5,7 +5,7 @@
 namespace outrider::proxy::roster_test {
 namespace {
 
-// Each letter is a replica; a capital one is not ready. Returns the endpoints.
+// Each letter is a replica, and an uppercase letter is one that is not ready. Returns the endpoints.
 std::string update(InstanceRoster& roster, int second, const std::string& listed,
                    const std::string& failing = "") {
     Instances instances;

@@ -84,9 +84,9 @@ TEST(Hint, EveryErrorHasOneThatNamesOnlyExistingSettings) {
         const Hint& hint = problem_for(failure).hint;
         EXPECT_FALSE(hint.cause.empty());
         EXPECT_TRUE(hint.is_rejection || !hint.advice.empty());
-        // These errors refuse a request by a rule or a limit.
+        // These errors reject a request because of a rule or a limit.
         const bool refusal = problem.status < 500 || problem.proxy_status == "connection_limit_reached";
-        // Only the endpoint can raise its own limit.
+        // kHeadTooLarge names no setting, because only the endpoint can raise its own limit.
         EXPECT_TRUE(!refusal || hint.is_rejection || !hint.settings.empty() ||
                     failure == Failure::kHeadTooLarge);
         const std::string settings(hint.settings);

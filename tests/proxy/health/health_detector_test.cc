@@ -8,7 +8,8 @@ namespace outrider::proxy::health_detector_test {
 namespace {
 using namespace std::chrono_literals;
 
-// Feeds "+" and "-", and writes what healthy() is after each: "H" or "u".
+// Feeds in successes ("+") and failures ("-"), and returns the state after each: "H" for healthy, "u" for
+// unhealthy.
 std::string health_after(HealthDetector& detector, const std::string& results) {
     std::string out;
     for (const char result : results) {
@@ -64,7 +65,7 @@ TEST(HealthDetector, CountsResultsInARow) {
 
 TEST(HealthDetector, TheFirstSuccessOfAProcessCountsAlone) {
     HealthDetector detector({.unhealthy_after = 3, .healthy_after = 5});
-    detector.on_failure();  // the application starts later
+    detector.on_failure();  // the service starts later
     detector.on_failure(true);
     EXPECT_FALSE(detector.healthy() || detector.has_passed());
     EXPECT_EQ(health_after(detector, "+"), "H");
@@ -74,7 +75,8 @@ TEST(HealthDetector, TheFirstSuccessOfAProcessCountsAlone) {
     EXPECT_FALSE(detector.healthy() || detector.has_passed());
     EXPECT_EQ(health_after(detector, "+"), "H");
 
-    // A process that hangs and comes back has to prove itself. Its successor does not.
+    // A process that hangs and recovers needs several successes to become healthy. A new process needs only
+    // one.
     EXPECT_EQ(health_after(detector, "---+"), "HHuu");
     detector.on_failure(true);
     EXPECT_EQ(health_after(detector, "+"), "H");

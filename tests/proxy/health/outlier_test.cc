@@ -19,7 +19,7 @@ std::vector<OutlierHandle> add(OutlierPolicy& policy, std::size_t n) {
     return handles;
 }
 
-// These three let time pass for a copy of the policy, and watch which endpoints return.
+// These three helpers advance time on a copy of the policy, and observe which endpoints return.
 std::optional<Instant> ejected_until(OutlierPolicy policy, OutlierHandle handle) {
     while (const std::optional<Instant> next = policy.next_return()) {
         for (const OutlierHandle returned : policy.return_due(*next)) {
@@ -110,7 +110,7 @@ TEST(Outlier, AnEjectionThatEndsEarlyLeavesTheEndpointOnProbation) {
     const auto e = add(policy, 4);
     policy.on_failure_streak(e[0], t0);
     policy.return_early(e[0], t0 + 1s);
-    policy.return_early(e[1], t0 + 1s);  // was not out
+    policy.return_early(e[1], t0 + 1s);  // was not ejected
     EXPECT_EQ(ejected_count(policy), 0u);
     EXPECT_EQ(policy.threshold(e[0]), 1u);
     EXPECT_EQ(policy.threshold(e[1]), 5u);

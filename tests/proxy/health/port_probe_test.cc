@@ -1,4 +1,4 @@
-// Tests that is_listening() sees a listener, and that the listener notices nothing.
+// Tests that is_listening() detects a listener without the listener noticing.
 #include "proxy/health/port_probe.h"
 
 #include <cerrno>
@@ -54,7 +54,7 @@ bool exhaust_local_ports() {
 
 TEST(PortProbe, AShortageOfLocalPortsIsInconclusive) {
     bool exhausted = false;
-    // The filter ends with its thread.
+    // The seccomp filter applies only to this thread.
     std::thread([&] {
         exhausted = exhaust_local_ports();
         if (!exhausted) return;

@@ -1,4 +1,4 @@
-// The attempts of one call, against servers that the test plays itself.
+// Tests the attempts of one API call. The test itself acts as the servers.
 #include "proxy/kubernetes/api.h"
 
 #include <deque>

@@ -49,7 +49,7 @@ class Upstream::Response final : public ResponseSource {
     void read_enable() override { read_disabled = false; }
     void expire() override {
         if (late_) return;
-        // A call has no budget for some late attempts.
+        // Simulates a call that sometimes has no budget left to wait for a late response.
         late_ = request->sent && request->owns_key() && ++upstream_.timeouts % 4 != 0;
         if (late_)
             return sink().on_overdue({.failure = Failure::kRouteTimeout,
@@ -77,7 +77,7 @@ ResponseHandle Upstream::handle(const Ref<Request>& request, ResponseSink& sink)
     return ResponseHandle(new Response(*this, request, sink));
 }
 
-// A store that calls back when the test says so, never from within a call.
+// A fake store that calls back only when the test tells it to, and never from within a call.
 class Store final : public idempotency::StoreClient {
   public:
     void arrive(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
@@ -131,8 +131,8 @@ class Store final : public idempotency::StoreClient {
 // A client that checks the order of its callbacks.
 class Client final : private ResponseSink {
   public:
-    // Without `releases_at_once` it keeps the source for a while, like an exchange queued behind others on
-    // its connection.
+    // Unless `releases_at_once` is set, the client keeps the source for a while, like an exchange that is
+    // queued behind others on its connection.
     explicit Client(bool releases_at_once) : releases_at_once_(releases_at_once) {}
     void handle(Layer& layer, const Ref<Request>& request) {
         request_ = request.get();
@@ -186,8 +186,8 @@ class Client final : private ResponseSink {
     bool blocked_ = false;
 };
 
-// One worker on the test's own thread, one route, and one event after the other, each in a turn of the loop
-// or together with its neighbours.
+// Runs one worker with one route on the test's own thread. Events run in sequence, either one per loop
+// iteration or several together.
 class Layers : public testing::Test, private Timer {
   protected:
     Layers() {
@@ -223,7 +223,7 @@ class Layers : public testing::Test, private Timer {
         left_ = 400;
     }
 
-    // In the program each request keeps its layers alive, through its configuration. Here nothing does,
+    // In production, each request keeps its layers alive through its configuration. Nothing does that here,
     // so every request must have ended.
     void end_seed() {
         EXPECT_TRUE(upstream_->running.empty());
@@ -279,7 +279,7 @@ class Layers : public testing::Test, private Timer {
             clients_.push_back(std::make_unique<Client>(random_.below(2) == 0));
             clients_.back()->handle(*stack_, request());
         } else if (actor <= kOldClient && !clients_.empty()) {
-            // Most of the older clients have their responses.
+            // Most older clients already have their responses, so prefer recent ones half of the time.
             const std::size_t among = random_.below(2) == 0 ? clients_.size() : 4;
             const std::size_t at = clients_.size() - 1 - random_.below(std::min(among, clients_.size()));
             Client& client = *clients_[at];
@@ -320,7 +320,7 @@ class Layers : public testing::Test, private Timer {
     }
 
     void respond(Upstream::Response& response) {
-        // Few of the timeouts in step() meet a request that is upstream.
+        // The timeouts in step() rarely hit a request that is at the upstream, so cause some here.
         if (left_ > 0 && random_.below(8) == 0) {
             for (const auto& client : clients_) {
                 if (client->awaits(*response.request)) return client->expire();
@@ -335,15 +335,14 @@ class Layers : public testing::Test, private Timer {
             }
             response.begun = true;
             http::ResponseHead head;
-            // A 429 releases its key before its body has come. A response with status 1000 has no stored
-            // form.
+            // A 429 releases its key before its body arrives. A response with status 1000 cannot be stored.
             constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503, 400, 1000};
             head.status = kStatuses[random_.below(std::size(kStatuses))];
             head.framing = http::Framing::kUntilClose;
             response.sink().on_head(head);
             return;
         }
-        // A 2xx with a body ends the joining of lines, so bodies come only late in a seed.
+        // After a 2xx with a body, the layer stops joining lines, so bodies are sent only late in a seed.
         const bool bodiless = settings_.batch->keeps_format() && left_ > 150;
         const bool must_end = bodiless || response.sent_body.size() > 40;
         enum Action { kEnd, kFail, kSendBody };
@@ -384,7 +383,8 @@ class Layers : public testing::Test, private Timer {
         for (const auto& client : clients_) {
             if (!client->over()) return false;
         }
-        // A keyed request can outlast its client's timeout. It is detached only when that client leaves.
+        // A request with an idempotency key can outlast its client's timeout. It is detached only when that
+        // client leaves.
         if (upstream_->running.empty() && store_.idle()) clients_.clear();
         return upstream_->running.empty() && store_.idle() && worker_.detached_requests().empty();
     }
@@ -407,7 +407,7 @@ class Layers : public testing::Test, private Timer {
     Ref<Upstream> upstream_{new Upstream};
 
   private:
-    // A turn of the loop takes a millisecond or two, so a seed takes most of a second.
+    // A loop iteration takes one or two milliseconds, so a seed takes most of a second.
     static constexpr std::uint64_t kSeeds = 8;
 
     std::uint64_t seed_ = 0;
@@ -433,7 +433,8 @@ TEST_F(Layers, KeysAroundBatches) {
     EXPECT_GT(waits_for_claims_, 0u);
 }
 
-// Refused calls are halved, and the response to a call of one passes through to a client that may pause.
+// Rejected calls are split in half. The response to a single-request call is streamed to a client that may
+// pause.
 TEST_F(Layers, KeysAroundAtomicBatchesOfLines) {
     settings_.batch =
         config::BatchSettings{.format = BatchFormat::kLines, .atomic = true, .max_in_flight = 2};

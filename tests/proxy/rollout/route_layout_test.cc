@@ -7,7 +7,7 @@
 namespace outrider::proxy::route_layout_test {
 namespace {
 
-// Each of `routes` holds the keys of one route.
+// Each element of `routes` contains the settings of one route.
 rollout::RouteLayout layout_with(const std::vector<std::string>& routes, const std::string& secret = "") {
     std::string text = "[[listener]]\nname = 'in'\nlisten = '127.0.0.1:80'\n";
     for (const std::string& route : routes)
@@ -61,7 +61,7 @@ TEST(RouteLayout, RedirectLoopIsNotIntended) {
         {"match.path = '/a'\nredirect.path = '/b/c'", "match.path_prefix = '/b'\nredirect.path = '/a'"}));
 }
 
-// The groups `a` and `b` each guard a route to the cluster of their name.
+// Returns settings in which the groups `a` and `b` each guard a route to the cluster of the same name.
 config::Settings two_groups() {
     config::Settings out;
     out.routes.emplace_back().match.path = "/a/open";

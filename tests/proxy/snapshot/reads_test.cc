@@ -9,7 +9,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The member has lost one term for a fall, and leads again.
+// The member lost one term because its service reported a position below the floor, and is now the leader
+// again.
 struct ReadsAfterAFall : testing::Test {
     void SetUp() override {
         reads.begin_term({.token = 1, .number = 5});

@@ -104,7 +104,7 @@ TEST(Routing, TheIndexAgreesWithASearchOfAllRoutes) {
             matched += compare_one_request(listener, random) ? 1 : 0;
         ASSERT_FALSE(HasFailure()) << "seed " << seed;
     }
-    // Both outcomes must be common, or the comparison shows little.
+    // Both outcomes must be common, or the comparison would prove little.
     EXPECT_GT(matched, 1500);
     EXPECT_LT(matched, 13500);
 }

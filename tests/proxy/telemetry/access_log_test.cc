@@ -16,7 +16,7 @@ using filters::Flag;
 using ::testing::EndsWith;
 using ::testing::HasSubstr;
 
-// The buffers are of the exact size, so that the address sanitizer sees a byte too many.
+// The buffers have the exact size, so that AddressSanitizer detects an overrun of even one byte.
 std::string text_of(const AccessEntry& entry) {
     const auto out = std::make_unique<char[]>(kAccessLineMax);
     return {out.get(), format_text(entry, out.get(), kAccessLineMax)};
@@ -48,7 +48,7 @@ AccessEntry common_entry() {
     return entry;
 }
 
-// A strict reader of one JSON string: the position behind its closing quote, or npos.
+// Strictly parses one JSON string. Returns the position after its closing quote, or npos.
 std::size_t json_string_end(std::string_view s, std::size_t at) {
     if (at >= s.size() || s[at] != '"') return std::string_view::npos;
     for (++at; at < s.size();) {
@@ -74,8 +74,8 @@ std::size_t json_string_end(std::string_view s, std::size_t at) {
     return std::string_view::npos;
 }
 
-// Whether the line is one flat object of eighteen members, each a string, a number or null, and a
-// newline.
+// Returns whether the line is one flat object with `members` members, each a string, a number or null,
+// followed by a newline.
 bool json_line_ok(std::string_view s, int members = 18) {
     if (!s.starts_with("{") || !s.ends_with("}\n")) return false;
     std::size_t at = 1;
@@ -99,8 +99,8 @@ bool json_line_ok(std::string_view s, int members = 18) {
     return at == s.size() - 1;
 }
 
-// Whether no byte but the last is one that a reader could take for a line's end or a terminal's
-// command.
+// Returns whether the line ends with a newline, and contains no other byte that a reader could interpret as a
+// line break or a terminal command.
 bool text_line_ok(std::string_view s) {
     if (!s.ends_with("\n")) return false;
     bool quoted = false;
@@ -196,7 +196,7 @@ TEST(AccessLine, CutsLongFieldsWithAMark) {
     entry.path = longer;
     EXPECT_THAT(text_of(entry), HasSubstr("\"" + exact + "\xE2\x80\xA6\""));
     EXPECT_THAT(json_of(entry), HasSubstr("\"" + exact + "\xE2\x80\xA6\""));
-    const std::string escaped(kAccessPathMax, '\n');  // the bound counts what is written
+    const std::string escaped(kAccessPathMax, '\n');  // the limit counts escaped bytes
     entry.path = escaped;
     EXPECT_LE(text_of(entry).size(), 400 + kAccessPathMax);
     EXPECT_THAT(text_of(entry), HasSubstr("\\x0a\xE2\x80\xA6\""));

@@ -107,7 +107,7 @@ TEST_F(AccessLogWriterTest, WritesOldLinesWhenTheyAreDue) {
     worker.flush_if_due(t0 + 250ms);
     writer->sync();
     EXPECT_EQ(lines_of(read_file(path_)).size(), 1u);
-    append(*writer, 0, 2, t0 + 300ms);  // counts from its own first line
+    append(*writer, 0, 2, t0 + 300ms);  // timed from its first line
     worker.flush_if_due(t0 + 499ms);
     writer->sync();
     EXPECT_EQ(lines_of(read_file(path_)).size(), 1u);
@@ -159,7 +159,7 @@ TEST_F(AccessLogWriterTest, ReopensARotatedFile) {
     EXPECT_THAT(read_file(path_), HasSubstr("path=\"/2\""));
     struct stat info{};
     ASSERT_EQ(::stat(path_.c_str(), &info), 0);
-    EXPECT_EQ(info.st_mode & 0137u, 0u);  // nothing for others, nothing to execute
+    EXPECT_EQ(info.st_mode & 0137u, 0u);  // not executable, closed to others
 }
 
 TEST_F(AccessLogWriterTest, KeepsTheOldFileWhenTheNewOneCannotBeOpened) {
@@ -180,7 +180,8 @@ TEST_F(AccessLogWriterTest, SaysWhyATargetCannotBeOpened) {
     EXPECT_THAT(writer.error().message, EndsWith("/missing/access.log: No such file or directory"));
 }
 
-// open(2) of a FIFO without a reader waits for one, and would hold the main loop at start and at SIGUSR1.
+// open(2) on a FIFO blocks until there is a reader, which would block the main loop at startup and on
+// SIGUSR1.
 TEST_F(AccessLogWriterTest, AFifoWithoutAReaderIsAnErrorAtOnce) {
     ASSERT_EQ(::mkfifo(path_.c_str(), 0600), 0);
     const auto refused = AccessLogWriter::open(to_file());
@@ -202,8 +203,8 @@ TEST_F(AccessLogWriterTest, AFifoWithoutAReaderIsAnErrorAtOnce) {
     writer->stop();
 }
 
-// Appends until the pipe, the queue and the worker's buffer are full and lines are dropped; then a
-// reader comes.
+// Appends lines until the pipe, the queue and the worker's buffer are full and lines are dropped. Then a
+// reader drains the pipe.
 void drop_then_read(AccessLogWriter& writer, int read_fd, int write_fd, int count, std::string& read) {
     std::thread reader([&] {
         char chunk[4096];
@@ -233,7 +234,7 @@ TEST_F(AccessLogWriterTest, DropsAndCountsWhenAPipeIsFullAndNeverBlocksAWorker) 
     for (const int flags : {O_CLOEXEC, O_CLOEXEC | O_NONBLOCK}) {
         int pipe[2];
         ASSERT_EQ(::pipe2(pipe, flags), 0);
-        ::fcntl(pipe[0], F_SETFL, 0);  // only the writer's end may be non-blocking
+        ::fcntl(pipe[0], F_SETFL, 0);  // the reader's end must block
         auto options = to_pipe(pipe[1]);
         options.stop_timeout = 60s;
         auto writer = open(options);
@@ -270,7 +271,7 @@ TEST_F(AccessLogWriterTest, CountsLinesWhoseReaderIsGone) {
     EXPECT_EQ(writer->dropped_lines(), 1u);
 }
 
-// Takes the lines of Outrider's own log for as long as it lives.
+// Captures Outrider's own log for as long as this object exists.
 class CapturedLog {
   public:
     CapturedLog() : before_(spdlog::default_logger()) {
@@ -303,7 +304,7 @@ TEST_F(AccessLogWriterTest, CountsLinesThatAFullDiskRefusesAndSaysSoOnceAMinute)
 
 TEST_F(AccessLogWriterTest, EndsALineThatAFullDiskTore) {
     const CapturedLog log;
-    constexpr rlim_t kLimit = 300 * 1024 + 77;  // large, since it holds for this test's own output too
+    constexpr rlim_t kLimit = 300 * 1024 + 77;  // also limits this test's output
     rlimit before{};
     ASSERT_EQ(::getrlimit(RLIMIT_FSIZE, &before), 0);
     const rlimit small{kLimit, before.rlim_max};

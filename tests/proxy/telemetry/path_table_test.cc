@@ -194,7 +194,7 @@ TEST_F(Paths, AScannerThatIsRejectedReplacesNoServedPath) {
         EXPECT_EQ(counts_of(word_path(i)).requests, 1u) << i;
 }
 
-// A single-page application responds to each path with 200.
+// A single-page application responds to every path with 200.
 TEST_F(Paths, AScannerThatIsServedReplacesNoBusySlowOrFailingPath) {
     table_.record(served("/report", 30s), kSuccess, now_);
     now_ += 30min;

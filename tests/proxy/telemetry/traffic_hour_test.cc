@@ -10,7 +10,7 @@ using namespace std::chrono_literals;
 
 constexpr Instant kStart{1000s};
 
-// So many requests of 3 ms, and failures among them.
+// Returns counts for `requests` requests of 3 ms each, of which `failures` failed.
 OutcomeCounts counts(std::uint64_t requests, std::uint64_t failures = 0) {
     OutcomeCounts out;
     out.durations[Histogram::bucket_of(3'000'000)] = requests;

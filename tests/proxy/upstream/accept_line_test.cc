@@ -12,7 +12,7 @@ struct Connection final : uv::FineTimer {
     AcceptLine::Waiter waiter{*this};
 };
 
-// The loop never runs, so its time stands.
+// The loop never runs, so its time does not advance.
 class AcceptLineTest : public testing::Test {
   protected:
     Duration next_poll_of(const Connection& connection) { return connection.deadline() - loop_.now(); }

@@ -52,7 +52,7 @@ class ClusterLimitsTest : public ::testing::Test {
     ClusterEntry entry_;
 };
 
-// Clusters beyond the registry's bound on label values share their gauges.
+// Clusters share their gauges once the registry's limit on label values is exceeded.
 TEST_F(ClusterLimitsTest, AGaugeThatCountsOtherClustersChangesNoLimit) {
     const Ref<WorkerCluster> cluster = cluster_of(0);
     gauge_.set(1000);

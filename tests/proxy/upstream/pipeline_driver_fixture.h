@@ -79,7 +79,7 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         accept();
     }
 
-    // Opens a connection, and lets it pass its proof.
+    // Opens a connection, and lets it pass the initial pipelining test (the "proof" in pipeline.h).
     void open(http::PipelinedConnection::Timeouts timeouts = {}) {
         open_unproven(timeouts);
         run_.in_event([&] {
@@ -142,7 +142,7 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         return std::all_of(requests_.begin(), requests_.end(), [](const auto& r) { return r->over(); });
     }
 
-    // Checks that no request got another's response, and that each has one outcome.
+    // Checks that each request has exactly one outcome, and did not get another request's response.
     void expect_nothing_astray() const {
         for (const auto& r : requests_) {
             if (r->heard.find("end;") != std::string::npos) {

@@ -1,8 +1,8 @@
-// Combines at random: requests in several turns, fragmented responses, clients that leave, and every kind of
-// ending. No request may get another's response. Each response is delivered once, and requests without one
-// are returned.
+// Randomly combines requests across several loop iterations, fragmented responses, clients that leave, and
+// every way in which a connection can end. A request must never get another request's response. Each response
+// is delivered once, and requests without a response are returned.
 //
-// A failure prints its seed; OUTRIDER_CHANNEL_SEED=N runs that one alone.
+// A failure prints its seed. OUTRIDER_CHANNEL_SEED=N runs only that seed.
 #include <cstdlib>
 #include <deque>
 #include <set>
@@ -30,7 +30,8 @@ class PipelineDriverProperty : public PipelineDriverTest {
             for (std::uint64_t count = random_.below(pending_.size() + 1); count > 0; --count)
                 respond_next();
         }
-        // Lets a reset find waiting requests; the socket's other side may be done already.
+        // Usually send more requests first, so that a reset finds some waiting. The server may already have
+        // responded to all earlier ones.
         if (random_.below(4) != 0) ask_some();
         end_it(static_cast<Ending>(random_.below(kEndings)));
         check();
@@ -179,7 +180,7 @@ TEST_F(PipelineDriverProperty, NoResponseIsEverMisrouted) {
         if (HasFailure()) return;
     }
     if (one != nullptr) return;
-    EXPECT_GT(delivered_, 300u);  // it happens, and often
+    EXPECT_GT(delivered_, 300u);  // each outcome must be common
     EXPECT_GT(returned_, 50u);
     EXPECT_GT(failed_, 10u);
 }

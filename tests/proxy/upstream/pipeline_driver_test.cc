@@ -1,5 +1,5 @@
-// Tests how a pipelined connection handles each server behavior, bytes in and bytes out.
-// pipeline_driver_property_test.cc combines them.
+// Tests at the byte level how a pipelined connection handles each server behavior.
+// pipeline_driver_property_test.cc combines the behaviors.
 #include <random>
 
 #include "tests/base/uv/free_port.h"
@@ -33,7 +33,7 @@ TEST_F(PipelineDriverTest, OneTurnsRequestsLeaveInOneWriteInTheirOrder) {
     EXPECT_EQ(driver_->pipeline().completed_pipelined(), 10u) << "nine, and one of the proof";
 }
 
-// Every way to cut the bytes; chunks and 1xx among them.
+// Splits the responses at random positions. They include chunked and 1xx responses.
 TEST_F(PipelineDriverTest, FragmentsNeverMoveAResponseToAnotherRequest) {
     std::mt19937 random(20261124);
     for (int round = 0; round < 60; ++round) {
@@ -155,7 +155,8 @@ TEST_F(PipelineDriverTest, UnsolicitedBytesCloseTheConnectionAndAreDiscarded) {
     expect_nothing_astray();
 }
 
-// The request is sent at the end of the turn, so bytes read earlier are not its response.
+// The request is sent at the end of the loop iteration, so bytes that were read earlier cannot be its
+// response.
 TEST_F(PipelineDriverTest, BytesReadInTheSameTurnAsTheRequestAreNotItsResponse) {
     open();
     send_requests(1);

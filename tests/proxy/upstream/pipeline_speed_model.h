@@ -22,7 +22,7 @@ struct SpeedScene {
     // True if the server handles the requests of one connection concurrently, like Node.js.
     bool concurrent = false;
 
-    // A handler's median wait, and the factor by which single waits differ from it at most.
+    // A handler's median wait, and the largest factor by which an individual wait differs from it.
     Duration wait{};
     double spread = 1.05;
 
@@ -51,7 +51,7 @@ class SpeedModel {
         freeze();
     }
 
-    // Returns the figures of the requests that end in this time.
+    // Runs for `time`, and returns the statistics of the requests that end during it.
     Figures run(Duration time) {
         latencies_.clear();
         pipelined_ = 0;

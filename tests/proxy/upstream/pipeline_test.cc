@@ -177,7 +177,7 @@ TEST(Pipeline, DisconnectReturnsUnansweredRequestsAndFailsStartedOnes) {
     send(pipeline, 1);
     send(pipeline, 2);
     send(pipeline, 3);
-    push(pipeline, 4);  // of which no byte has left
+    push(pipeline, 4);  // not sent at all yet
     respond(pipeline);
     pipeline.response_head({});
     const Unfinished unfinished = pipeline.broke();

@@ -74,8 +74,7 @@ TEST(Recovery, DoesNotOverflowTheAcceptQueueOfASmallServerInItsFirstSecond) {
         Outage outage{.threads = 1, .backlog = 5, .service = service, .waiting_each = 60};
         outage.run();
         EXPECT_EQ(outage.overflowed, 0u) << service.count();
-        EXPECT_LE(outage.took, service * 120 * 1.2 + 50ms)
-            << service.count();  // the server is never idle for long
+        EXPECT_LE(outage.took, service * 120 * 1.2 + 50ms) << service.count();  // the server is rarely idle
     }
 }
 
@@ -95,10 +94,11 @@ TEST(Recovery, OneSlowResponseDoesNotHoldBackTheOthers) {
     EXPECT_EQ(limit, 10u);
 }
 
-// An error in 1 ms, then pages in 50 ms: the error was no measure for them.
+// The first response is an error that takes 1 ms, and the later ones are pages that take 50 ms. The error's
+// latency is a misleading baseline, so only the time limit ends the recovery.
 TEST(Recovery, EndsAfterOneSecond) {
     Recovery recovery;
-    recovery.begin(t0 - 1min);  // an outage that is longer than any recovery
+    recovery.begin(t0 - 1min);  // outage longer than any recovery
     EXPECT_EQ(recovery.limit(t0), 2u);
     recovery.begin(t0);
     EXPECT_EQ(recovery.limit(t0), 1u);
@@ -115,7 +115,7 @@ TEST(Recovery, GrowsWithFastResponsesAlone) {
     recovery.begin(t0);
     recovery.on_response(10ms, t0 + 10ms);
     EXPECT_EQ(recovery.limit(t0 + 10ms), 2u);
-    recovery.on_response(21ms, t0 + 31ms);  // it queued behind the other one
+    recovery.on_response(21ms, t0 + 31ms);  // queued behind the other request
     EXPECT_EQ(recovery.limit(t0 + 31ms), 2u);
     recovery.on_response(5ms, t0 + 40ms);
     EXPECT_EQ(recovery.limit(t0 + 40ms), 3u);

@@ -1,4 +1,4 @@
-// Tests when a cold standby's program runs, and when its member may lead or release.
+// Tests when a cold standby's program runs, and when its member may lead or release the lease.
 #include "control/leadership/exec/cold_standby.h"
 
 #include <vector>
@@ -21,7 +21,7 @@ constexpr Duration kLease = 4s;
 constexpr Duration kDrift = 200ms;
 constexpr std::uint64_t kA = 1, kB = 2;  // wrappers
 
-// A member whose lease is always freshly renewed, while it has a token.
+// A member whose lease is always freshly renewed for as long as it has a token.
 struct Member {
     explicit Member(bool checked = true) : cold(kLease, checked) {}
 
@@ -291,7 +291,7 @@ TEST(ColdStandby, ASilentPortDelaysTheStartOnlyBriefly) {
     ASSERT_TRUE(m.win_and_probe());
     m.pass(ColdStandby::kProbeWaitMax);
     EXPECT_EQ(m.idle().action, Action::kRun);
-    m.cold.on_probed(true);  // by the program itself
+    m.cold.on_probed(true);  // the program itself responded
     m.cold.stop_program();
     m.gone();
     EXPECT_EQ(m.cold.phase(), Phase::kStandingBy);
@@ -420,7 +420,7 @@ TEST(ColdStandby, StatusesNameMembersWithADifferentStandbyMode) {
               R"(standby is "hot" at c, but "cold" at a, b)");
 }
 
-// Models what exec_protocol.h asks of a wrapper, at its worst: the program runs to the end of its lease.
+// Models the worst wrapper that exec_protocol.h allows: its program keeps running until the lease ends.
 struct ModelWrapper {
     void obey(const WrapperOrder& order, Instant asked, Instant now) {
         if (order.token == state.token) until = std::max(until, asked + order.lease_left);

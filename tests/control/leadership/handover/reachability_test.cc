@@ -24,7 +24,7 @@ enum Backend : std::uint8_t { kMembers, kQuorum, kPartitions, kKubernetes };
 struct Group {
     struct Member {
         Reachability reachability;
-        std::set<std::string> knows{"a"};  // its leaders
+        std::set<std::string> knows{"a"};  // the leaders it knows
         bool may_lead = true, runs = true, hears = true;
         std::map<std::string, Instant> timeouts{};
     };
@@ -90,7 +90,7 @@ struct Group {
             }
         }
     }
-    // Returns how long that took.
+    // Runs until a leader steps down, and returns the elapsed time.
     Duration run_until_step_down() {
         const Instant began = now;
         for (const std::size_t before = step_downs.size();
@@ -192,7 +192,7 @@ TEST_P(EachBackend, ADeadLeaderMakesNoMemberUnready) {
     group.run(kLease);
     group.members.at("a").runs = false;
     for (int i = 0; i < 100; ++i) {
-        // A control plane that is down, too, leaves the dead leader's name in place.
+        // If the control plane is down too, the dead leader's name stays in place.
         if (i == 10 && GetParam() == kMembers) group.elect({});
         group.run(kStep);
         EXPECT_EQ(group.unready(), "") << i;

@@ -22,7 +22,7 @@ struct Pair {
     StatusExchange a{"g", {"b"}, kLease, 1};
     StatusExchange b{"g", {"a"}, kLease, 2};
 
-    // Returns the number of datagrams.
+    // Exchanges statuses until both sides are silent, and returns the number of datagrams.
     int exchange() {
         for (int count = 0;;) {
             const auto from_a = a.take_due(now), from_b = b.take_due(now);

@@ -24,7 +24,7 @@ struct Member {
     bool healthy = true;
     bool responds = true;    // its health checks complete
     bool replicates = true;  // applies writes at once
-    bool in_checks = true;   // its health checks carry the position
+    bool in_checks = true;   // health checks report its position
     bool connected = true;   // exchanges statuses
     bool polls = true;       // reaches the leader's listener
     bool forced = false;
@@ -34,8 +34,8 @@ struct Member {
     int status_changes = 0, checks = 0;
 };
 
-// Members on one clock. A status, a poll and a health check each take one tick. A member that stands wins, if
-// it hears a majority.
+// Runs members on a shared clock. A status, a poll and a health check each take one tick. A member that
+// campaigns wins if it can reach a majority.
 class Group {
   public:
     explicit Group(std::size_t voters = 3, std::uint64_t seed = 1) : voters_(voters), random_(seed) {
@@ -118,7 +118,7 @@ class Group {
             if (known_token_ == token)
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
         }
-        // Regular checks are rare, but precede a member's first step.
+        // Periodic health checks are infrequent, but one runs before a member's first step.
         if (member.responds) {
             const bool check_is_due = !member.started || now.time_since_epoch() % 1s == 0s;
             member.started = true;
@@ -182,7 +182,7 @@ class Group {
     Instant aside_until_{};
 };
 
-// "a" leads, and all have its write 100.1.
+// Returns a group in which "a" is the leader, and all members have applied its write 100.1.
 Group written(std::size_t voters = 3) {
     Group group(voters);
     group.run(100ms);

@@ -12,12 +12,13 @@ using namespace std::chrono_literals;
 
 constexpr Duration kLease = 2s;
 
-// Three members whose statuses take 10 ms. The test plays the election; at first "a" leads.
+// Three members whose statuses take 10 ms to arrive. The test decides the elections, and "a" is the initial
+// leader.
 struct Group {
     struct Member {
         Transfers transfers;
         bool willing = true;
-        bool frozen = false;  // its last status stays
+        bool frozen = false;  // keeps its last status
         bool delivered = true;
         bool invited = false;
         MemberStatus status{};

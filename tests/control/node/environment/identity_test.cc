@@ -64,7 +64,7 @@ TEST(Identity, RefusesAnotherClustersData) {
     config::ControlSettings other = settings("a");
     other.peers = {{"a", {"x", 1}}, {"d", {"x", 2}}};
     const Identity theirs = bootstrap_identity(settings("a"));
-    // Its own name is at another address there.
+    // The stored data has this node's name, but with a different address.
     EXPECT_THAT(refused(other, theirs, *theirs.founders), testing::HasSubstr("a is at x:1"));
     config::ControlSettings named = settings("a");
     named.cluster = "blue";

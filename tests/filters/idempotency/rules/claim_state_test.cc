@@ -14,7 +14,8 @@ namespace {
 using enum ClaimEvent;
 using enum ClaimEffect;
 
-// Pairs a request's state with what its store and its timer know. Those two learn only of events and effects.
+// Pairs a request's state with what its store and its timer know. The store and the timer see only events and
+// effects.
 struct Scene {
     enum Call { kNoCall, kFirstClaim, kSecondClaim, kSettlement };
 
@@ -30,7 +31,7 @@ struct Scene {
                           gave_up);
     }
 
-    // The store replies only to a call. Nearly every other event may come at any time.
+    // The store replies only while a call is pending. Nearly every other event may occur at any time.
     std::vector<ClaimEvent> possible_events() const {
         std::vector<ClaimEvent> events{kSendLater, kSendSoon,   kSendNow, kHoldExpired,
                                        kReport,    kClientLeft, kEnd};

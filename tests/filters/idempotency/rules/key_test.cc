@@ -156,7 +156,7 @@ TEST(IdempotencyKey, HandlesZeroOneAndSeveralHeaderLines) {
 TEST(IdempotencyKey, EveryPrefixAndEveryChangedByteIsReadWithinBounds) {
     const std::string whole = R"("a\"b";v=-1.5;w=:YQ==:;x=%"%c3";y="\\";z=?1;t=@1)";
     for (std::size_t i = 0; i < whole.size(); ++i) {
-        // In a buffer of its own size, for the sanitizer.
+        // Copy into an exactly sized buffer, so that the sanitizer detects a read past the end.
         const std::vector<char> prefix(whole.begin(), whole.begin() + static_cast<std::ptrdiff_t>(i));
         (void)parse_idempotency_key({prefix.data(), prefix.size()});
         for (int byte = 0; byte < 256; ++byte) {
@@ -210,7 +210,8 @@ TEST(KeyDigest, EncodingIsUnambiguous) {
     }
 }
 
-// Ways to cut one string into scope value, route and key: all of the same bytes when joined.
+// Splits one string into scope value, route and key in every possible way. The concatenated bytes are always
+// the same, but the digests must differ.
 TEST(KeyDigest, StringBoundariesAffectTheDigest) {
     const std::string all("\x01\0\0\0\0\0\0\0aaaa11110000", 20);
     std::set<Digest> seen;

@@ -1,10 +1,10 @@
-// Simulates a table, a log and a waiting list under crashes, lost writes, lost owners and passing time, with
-// every choice drawn from a seed. These invariants hold at each step:
-//   * a request is executed at most once in its key's window, unless the policy or an operator says otherwise
-//   * neither a policy nor an operator lets a request run again before the end of its attempt
+// Simulates a table, a log and a waiting list under crashes, lost writes, lost owners and passing time. Every
+// choice is drawn from a seed. These invariants hold at each step:
+//   * a request is executed at most once within its key's TTL, unless the policy or an operator allows more
+//   * neither a policy nor an operator lets a request run again before its attempt has ended
 //   * each replay is the recorded response of its generation, never older than one that a client has seen
 //   * every request gets a response, unless its process or its client is gone
-// It also is the smallest shell there can be, and shows what one has to do.
+// This file also serves as a minimal example of a shell for these cores.
 #include <deque>
 #include <map>
 #include <optional>
@@ -111,15 +111,15 @@ class World {
     struct Key {
         std::uint64_t number = 0;
         IdempotencyPolicy policy;
-        Instant attempt_end{};                          // the application may work until
-        Instant window_end{};                           // no other execution before
+        Instant attempt_end{};                          // service may work until then
+        Instant window_end{};                           // no reexecution before then
         std::map<std::uint64_t, std::string> recorded;  // by generation
-        std::uint64_t told = 0;  // the highest generation whose response a client has seen, durably
+        std::uint64_t told = 0;                         // highest durable generation clients saw
     };
     struct Client {
         Digest key;
         Digest fingerprint;
-        Instant arrived{};  // in world time, as everything in this class
+        Instant arrived{};  // world time, like all here
     };
     struct Exchange {
         Digest key;
@@ -127,13 +127,13 @@ class World {
         bool left = false;
         std::string body;
     };
-    // What follows from one step; it waits until its record is durable.
+    // The effects of one step. They wait until the step's record is durable.
     struct Pending {
         std::optional<Record> persist;
         std::optional<std::uint64_t> client;  // gets the response
         std::optional<Forward> forward;
         Digest key;
-        std::uint64_t generation = 0;  // whose response the client sees; 0: none
+        std::uint64_t generation = 0;  // generation returned; 0: none
         Instant claimed{};             // with a recorded response
     };
     struct Logged {
@@ -152,7 +152,7 @@ class World {
                 .on_lost_owner = kOnLostOwner[key % 3]};
     }
 
-    // A process has its own monotonic clock, the wall clock is common.
+    // Each process has its own monotonic clock. The wall clock is shared.
     Instant now() const { return Instant{time_ - booted_}; }
     Instant process_time(Instant world) const { return Instant{world.time_since_epoch() - booted_}; }
 
@@ -184,8 +184,7 @@ class World {
         start();
     }
 
-    // Requests
-    // -----------------------------------------------------------------------------------------------------
+    // ---- requests -----------------------------------------------------------------------------------------
 
     void request() {
         const Digest key = digest_of(random_.below(kKeys));
@@ -254,8 +253,7 @@ class World {
         clients_.erase(client);
     }
 
-    // The log
-    // -----------------------------------------------------------------------------------------------------
+    // ---- the log ------------------------------------------------------------------------------------------
 
     std::uint64_t append(const Record& record) {
         log_.push_back({++last_position_, {}});
@@ -299,7 +297,7 @@ class World {
             if (pending.client) clients_.erase(*pending.client);
             return;
         }
-        if (!durable || now() >= pending.forward->attempt_end) {  // nothing leaves; the client gets 503
+        if (!durable || now() >= pending.forward->attempt_end) {  // not forwarded; client gets 503
             clients_.erase(*pending.client);
             const OwnerEffects effects = table_->released(pending.key, pending.forward->owner, now());
             if (effects.wake) ask_again(list_.wake(pending.key));
@@ -316,7 +314,7 @@ class World {
         }
     }
 
-    // The service -------------------------------------------------------------------------------------------
+    // ---- the service --------------------------------------------------------------------------------------
 
     void forward(const Pending& pending) {
         Exchange exchange{pending.key, pending.forward->owner, random_.below(8) > 0, ""};
@@ -339,7 +337,7 @@ class World {
         if (Instant{time_} >= key.window_end) key.told = 0;  // generations may start again
         const Instant claimed = claimed_.at(forward.owner.generation.value);
         key.attempt_end = claimed + key.policy.attempt;
-        // With kRelease, only a durable response binds the key for its window.
+        // With kRelease, the key blocks duplicates for its whole TTL only once its response is durable.
         key.window_end =
             key.policy.on_lost_owner == OnLostOwner::kRelease ? key.attempt_end : claimed + key.policy.window;
         exchange.body = std::to_string(key.number) + "#" + std::to_string(seen_.executed);
@@ -378,13 +376,12 @@ class World {
         if (status != 500 || (key.number & 4) == 0)
             return table_->completed(exchange.key, exchange.owner, {status, response}, now());
         OwnerEffects effects = table_->released(exchange.key, exchange.owner, now());
-        // By the policy, the request took no effect.
+        // According to the policy, the request had no effect.
         if (effects.settled == Settled::kReleased) key.window_end = key.attempt_end = {};
         return effects;
     }
 
-    // Time and operators
-    // -----------------------------------------------------------------------------------------------------
+    // ---- time and operators -------------------------------------------------------------------------------
 
     void advance() {
         const Advanced advanced = table_->advance(now(), 3);
@@ -409,7 +406,7 @@ class World {
         ++seen_.resolved;
         if (resolution == Resolution::kNotExecuted) {
             keys_.at(key).window_end = {};
-            keys_.at(key).told = 0;  // a crash may bring back what was before
+            keys_.at(key).told = 0;  // a crash may undo this
         }
         pending_.push_back({std::move(effects.persist), std::nullopt, std::nullopt, key, 0});
         ask_again(list_.wake(key));
@@ -417,7 +414,7 @@ class World {
 
     Random random_;
     Seen& seen_;
-    Duration time_ = 1'700'000'000s;  // of the world, since 1970
+    Duration time_ = 1'700'000'000s;  // world time, since 1970
     Duration booted_{};
     std::optional<IdempotencyTable> table_;
     WaitingList list_;
@@ -445,7 +442,7 @@ TEST(IdempotencyModel, AKeyTakesEffectAtMostOnceAndEachReplayIsTheRecordedRespon
         }
         if (!testing::Test::HasFailure()) world.finish();
     }
-    // A world in which something never happens proves nothing about it.
+    // Every kind of event must have occurred often, or the run would prove nothing about it.
     for (const std::uint64_t count :
          {seen.executed, seen.reexecuted, seen.replayed, seen.waited, seen.conflicts, seen.mismatches,
           seen.unknown, seen.full, seen.late, seen.crashes, seen.lost_writes, seen.resolved, seen.trimmed,

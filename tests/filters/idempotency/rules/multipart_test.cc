@@ -11,7 +11,7 @@
 namespace outrider::idempotency::multipart_test {
 namespace {
 
-// Each '@' of `type` and `body` stands for the boundary, and each '|' for a line break.
+// Replaces each '@' with the boundary, and each '|' with a line break.
 std::string filled(std::string_view text, const std::string& boundary) {
     std::string out;
     for (const char c : text)

@@ -1,4 +1,5 @@
-// One operation under several keys: the same request with the same key, sent with other credentials.
+// Tests one operation that is stored under several keys: the same request with the same idempotency key, sent
+// with different credentials.
 #include <string>
 #include <vector>
 

@@ -64,7 +64,7 @@ TEST(IdempotencyRecord, RoundTrips) {
         ASSERT_TRUE(read.ok()) << read.error();
         EXPECT_EQ(read.value().index(), record.index());
         EXPECT_EQ(key_of(read.value()), key_of(record));
-        // The encoding holds every member, so equal bytes are equal records.
+        // The encoding includes every member, so equal bytes imply equal records.
         EXPECT_EQ(encoded(read.value()), bytes);
     }
     const Result<Record> done = decode_record(encoded(one_of_each()[1]));
@@ -138,7 +138,7 @@ TEST(IdempotencyRecord, TruncatedOrExtendedRecordIsRefused) {
         const std::string bytes = encoded(record);
         if (bytes.size() > 1000) continue;
         for (std::size_t size = 0; size < bytes.size(); ++size) {
-            // In a buffer of its own size, for the sanitizer.
+            // Copy into an exactly sized buffer, so that the sanitizer detects a read past the end.
             const std::vector<char> cut(bytes.begin(), bytes.begin() + static_cast<std::ptrdiff_t>(size));
             EXPECT_FALSE(decode_record({cut.data(), cut.size()}).ok()) << size;
         }
@@ -186,7 +186,7 @@ TEST(IdempotencyRecord, InvalidRecordsAreRefused) {
                   "an idempotency record of type " + std::to_string(type) +
                       " and 33 bytes is of a type that this version does not know");
     }
-    // A size that is a lie is not believed before the bytes are there.
+    // A length field that exceeds the available bytes must not be trusted.
     std::string lie = encoded(one_of_each()[2]);
     lie[lie.size() - 5] = '\xff';
     EXPECT_FALSE(decode_record(lie).ok());
@@ -222,8 +222,7 @@ TEST(IdempotencyRecord, GarbageIsReadWithinBounds) {
     EXPECT_GT(accepted, 1000u);
 }
 
-// Restart
-// ---------------------------------------------------------------------------------------------------------
+// ---- restart ----------------------------------------------------------------------------------------------
 
 const Instant t0{5000s};
 const ClockAnchor kAnchor{t0, {1'700'000'000'000'000}};
@@ -248,7 +247,7 @@ KeyState after_restart(const KeyState& state, const ClockAnchor& anchor, Instant
 
 TEST(IdempotencyRestart, InFlightBecomesUnknownAndOtherStatesAreKept) {
     KeyState state = in_flight_state();
-    // Another process: its monotonic clock has another origin.
+    // The new process's monotonic clock has a different origin.
     const Instant later{77s};
     const ClockAnchor anchor{later, {kAnchor.wall.unix_micros + 3'600'000'000}};
     const Instant expires = later - 1h + 10s + 24h;

@@ -1,4 +1,5 @@
-// The state machine of one key: a test for each row of the contract's table, each policy value included.
+// Tests the state machine of one idempotency key, for each kind of arrival and outcome, and each policy
+// value.
 #include "filters/idempotency/rules/rules.h"
 
 #include <string>
@@ -60,7 +61,7 @@ struct Namer {
     std::string operator()(const StoreFailed&) const { return "503"; }
 };
 
-// One key, driven like a script; each request is a new exchange with its own token.
+// Drives one key step by step. Each request is a new exchange with its own token.
 struct IdempotencyCase : testing::Test {
     IdempotencyPolicy policy{.window = 1h,
                              .attempt = 30s,
@@ -127,7 +128,6 @@ struct IdempotencyCase : testing::Test {
     std::string abort_at(const Owner& who, Duration now) { return settled(aborted(key, who, t0 + now)); }
 };
 
-// "first use | forwarded; response recorded, then sent"
 TEST_F(IdempotencyCase, TheFirstUseIsForwardedOnceItsClaimIsWritten) {
     EXPECT_EQ(arrive_at(0s), "forward 1");
     EXPECT_EQ(owner, (Owner{{101}, {1}}));
@@ -136,7 +136,6 @@ TEST_F(IdempotencyCase, TheFirstUseIsForwardedOnceItsClaimIsWritten) {
     EXPECT_EQ(key.phase, KeyPhase::kDone);
 }
 
-// "same key and fingerprint, done | recorded status, headers, body"
 TEST_F(IdempotencyCase, ADoneKeyIsReplayedUntilItsWindowIsOver) {
     arrive_at(0s);
     complete(owner, 1s, 201, "made");
@@ -145,7 +144,7 @@ TEST_F(IdempotencyCase, ADoneKeyIsReplayedUntilItsWindowIsOver) {
     EXPECT_EQ(arrive_at(1h), "forward 4");
 }
 
-// "5xx from the application are recorded like any other response"
+// A 5xx response from the service is recorded like any other response.
 TEST_F(IdempotencyCase, EveryStatusThatIsReportedIsRecorded) {
     for (const std::uint16_t status : {200, 204, 302, 400, 404, 429, 499, 500, 503, 599}) {
         key = {};
@@ -155,7 +154,6 @@ TEST_F(IdempotencyCase, EveryStatusThatIsReportedIsRecorded) {
     }
 }
 
-// "same key, other fingerprint | 422"
 TEST_F(IdempotencyCase, AnotherPayloadIsAMismatchInEveryState) {
     arrive_at(0s, 1);
     EXPECT_EQ(arrive_at(1s, 2), "422");
@@ -178,8 +176,8 @@ TEST_F(IdempotencyCase, AnotherPayloadIsAMismatchInEveryState) {
     EXPECT_EQ(arrive_at(1h, 2).substr(0, 7), "forward");
 }
 
-// "same key in flight, wait | parked on a request waiting list; gets the same response; 409 after
-// wait_timeout"
+// With `wait`, a duplicate waits for the original request and gets the same response. It gets a 409 after
+// wait_timeout.
 TEST_F(IdempotencyCase, ADuplicateInFlightWaits) {
     arrive_at(0s);
     EXPECT_EQ(arrive_at(1s), "wait 11000");
@@ -196,7 +194,6 @@ TEST_F(IdempotencyCase, ADuplicateThatWaitedTooLongIsAConflict) {
     EXPECT_EQ(arrive_at(12s), "409 waited too long");
 }
 
-// "same key in flight, conflict | 409"
 TEST_F(IdempotencyCase, ADuplicateInFlightIsAConflictWhenThePolicySaysSo) {
     policy.in_flight = InFlightPolicy::kConflict;
     arrive_at(0s);
@@ -205,18 +202,18 @@ TEST_F(IdempotencyCase, ADuplicateInFlightIsAConflictWhenThePolicySaysSo) {
     EXPECT_EQ(arrive_at(7s), "replay 200 x");
 }
 
-// "the first attempt never left | key released, error passed on, not recorded"
 TEST_F(IdempotencyCase, ARequestThatNeverLeftReleasesItsKey) {
     arrive_at(0s);
     EXPECT_EQ(release(owner, 1s), "released");
     EXPECT_EQ(written, Write::kReleased);
     EXPECT_EQ(key.phase, KeyPhase::kAbsent);
-    // The waiters retry: the first runs, with any payload, and the next waits for it.
+    // The waiting duplicates try again: the first one runs, with any payload, and the next one waits for it.
     EXPECT_EQ(arrive_since(0s, 1s, 2), "forward 2");
     EXPECT_EQ(arrive_since(0s, 1s, 2), "wait 10000");
 }
 
-// "outcome unknown (cut after the request left …) | reject = 409 until the key's window … ends"
+// The connection is lost after the request was sent. With `reject`, duplicates get a 409 until the key's TTL
+// ends.
 TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheWindowIsOver) {
     arrive_at(0s);
     EXPECT_EQ(abort_at(owner, 1s), "unknown");
@@ -243,7 +240,6 @@ TEST_F(IdempotencyCase, AWindowMayCountFromTheResponse) {
     EXPECT_EQ(phase_at(key, t0 + 30s), KeyPhase::kAbsent);
 }
 
-// "… or an operator's decision ends"
 TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownOutcomeKeys) {
     for (const Resolution::Outcome resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
         key = {};
@@ -300,7 +296,6 @@ TEST_F(IdempotencyCase, ResolvingAsExecutedCompletesTheKeyAndOnlyALateResponseCh
     EXPECT_TRUE(key.holds_operation());
 }
 
-// "… reexecute = the next duplicate runs"
 TEST_F(IdempotencyCase, WithReexecuteTheNextDuplicateRunsAtTheEndOfTheAttempt) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
     arrive_at(0s);
@@ -415,7 +410,7 @@ TEST_F(IdempotencyCase, WhenItsLeaseHasPassedAKeyIsUnknown) {
     EXPECT_EQ(arrive_at(30s), "reexecute 5");
 }
 
-// "a late owner whose lease has passed cannot overwrite (generation compare)"
+// An owner whose lease has expired has an outdated generation, so it cannot overwrite its successor's result.
 TEST_F(IdempotencyCase, ALateOwnerCannotOverwrite) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
     arrive_at(0s);
@@ -441,7 +436,7 @@ TEST_F(IdempotencyCase, ALateOwnerOfAResolvedOrExpiredKeyChangesNothing) {
     EXPECT_EQ(complete(owner, 32s + 1h, 200, "x"), "too late");
 }
 
-// No request took over, so nothing is overwritten, and the outcome is known after all.
+// No other request took over the key, so the late response overwrites nothing and resolves the outcome.
 TEST_F(IdempotencyCase, ALateOwnerWithoutSuccessorSettlesItsKey) {
     for (const bool lapsed : {false, true}) {
         key = {};
@@ -479,7 +474,7 @@ TEST_F(IdempotencyCase, ADoneKeyIsImmutable) {
     EXPECT_EQ(arrive_at(3s), "replay 200 x");
 }
 
-// "response above max_response | streamed; duplicates get 409 with a problem saying it was done"
+// A response above max_response is not stored. Duplicates get a 409 that says the request was executed.
 TEST_F(IdempotencyCase, AResponseThatIsTooLargeIsDoneButNotReplayable) {
     arrive_at(0s);
     EXPECT_EQ(complete_too_large(owner, 1s, 207), "recorded without response");

@@ -187,8 +187,7 @@ TEST_F(IdempotencyTableCase, KeysOfShortAndLongWindowsExpireEachInTheirTime) {
     }
 }
 
-// Bounds
-// ---------------------------------------------------------------------------------------------------------
+// ---- bounds -----------------------------------------------------------------------------------------------
 
 TEST_F(IdempotencyTableCase, AtItsBoundNewKeysAreRefusedAndKnownOnesAreServed) {
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
@@ -201,7 +200,7 @@ TEST_F(IdempotencyTableCase, AtItsBoundNewKeysAreRefusedAndKnownOnesAreServed) {
     EXPECT_TRUE(std::holds_alternative<Wait>(arrive(table, 1, t0 + 2s).result));
     EXPECT_EQ(finish(table, 1, first, 600, t0 + 3s), Settled::kRecorded);
     EXPECT_TRUE(std::holds_alternative<Replay>(arrive(table, 1, t0 + 4s).result));
-    // The response of 1 would not free enough memory, so it stays.
+    // Evicting the response of key 1 would not free enough memory, so it stays.
     EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 3, t0 + 5s).result));
     EXPECT_NE(table.find(digest_of(1))->response, nullptr);
 }
@@ -221,7 +220,8 @@ TEST_F(IdempotencyTableCase, FullTableEvictsOnlyExpiredKeys) {
 TEST_F(IdempotencyTableCase, EvictionDoesNotLoseExpiredLeases) {
     IdempotencyTable table(limits_for(1, 1000), kAnchor, 1);
     claim(table, 1, t0);
-    // The reserve of 1 goes with its lease, but its key stays: 2 does not fit.
+    // The memory reserved for key 1's response is freed when its lease expires, but the key stays, so key 2
+    // does not fit.
     EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 2, t0 + 30s).result));
     EXPECT_EQ(table.counts().unknown, 1u);
     EXPECT_LE(*table.next_due(), t0 + 30s);
@@ -237,7 +237,7 @@ TEST_F(IdempotencyTableCase, KeyIsKeptWhenItsResponseDoesNotFit) {
     EXPECT_EQ(effects.settled, Settled::kRecordedWithoutResponse);
     EXPECT_EQ(std::get<DoneRecord>(*effects.persist).response, nullptr);
     EXPECT_EQ(std::get<Conflict>(arrive(table, 1, t0).result).why, ConflictReason::kDoneNotReplayable);
-    // What the first did not need is there for the second.
+    // The memory that the first response did not use is available for the second.
     EXPECT_EQ(finish(table, 2, second, 1500, t0), Settled::kRecorded);
 }
 
@@ -340,8 +340,7 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
     EXPECT_EQ(table.bytes(), 0u);
 }
 
-// Listings
-// ---------------------------------------------------------------------------------------------------------
+// ---- listings ---------------------------------------------------------------------------------------------
 
 TEST_F(IdempotencyTableCase, TheIndexOfUnknownOutcomeKeysFollowsEveryChange) {
     IdempotencyTable table({}, kAnchor, 1);
@@ -389,8 +388,7 @@ TEST_F(IdempotencyTableCase, AScanMissesNoKeyWhileTheTableGrows) {
     EXPECT_GT(sizes.size(), 2u) << "the table was not rehashed";
 }
 
-// The log
-// ---------------------------------------------------------------------------------------------------------
+// ---- the log ----------------------------------------------------------------------------------------------
 
 TEST_F(IdempotencyTableCase, TheOldestPositionIsOfTheOldestKeyThatIsStillNeeded) {
     IdempotencyTable table({}, kAnchor, 1);
@@ -410,7 +408,7 @@ TEST_F(IdempotencyTableCase, TheOldestPositionIsOfTheOldestKeyThatIsStillNeeded)
     EXPECT_EQ(oldest(), 20u);
     table.released(digest_of(2), b, t0);
     EXPECT_EQ(oldest(), 30u);
-    // Of a key that has gone on since.
+    // Positions for generations that are no longer current are ignored.
     table.located(digest_of(2), b.generation, 40);
     table.located(digest_of(1), {77}, 50);
     EXPECT_EQ(oldest(), 30u);
@@ -422,7 +420,7 @@ TEST_F(IdempotencyTableCase, KeysAreVisitedFromTheOldestPositionOn) {
     IdempotencyTable table({}, kAnchor, 1);
     for (std::uint64_t key = 1; key <= 4; ++key) {
         const Owner owner = claim(table, key, t0);
-        if (key != 3) table.located(digest_of(key), owner.generation, key * 10);  // 3 is not in the log yet
+        if (key != 3) table.located(digest_of(key), owner.generation, key * 10);  // key 3 is not logged
         if (key == 1) {
             finish(table, key, owner, 1, t0);
             table.located(digest_of(key), owner.generation, 15);
@@ -444,7 +442,7 @@ TEST_F(IdempotencyTableCase, ReexecutedKeyKeepsItsOldRecordUntilTheNewClaimIsDur
     table.located(digest_of(1), first.generation, 10);
     table.aborted(digest_of(1), first, t0);
     const Owner second = claim(table, 1, t0 + 30s);
-    table.located(digest_of(1), first.generation, 20);  // the cut, late
+    table.located(digest_of(1), first.generation, 20);  // the abort's record arrives late
     EXPECT_EQ(table.oldest()->position, 10u);
     table.located(digest_of(1), second.generation, 30);
     EXPECT_EQ(table.oldest()->position, 30u);
@@ -500,7 +498,7 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
             *before.completed(digest_of(key), claim(before, key, now), {200, body_of(1)}, now).persist);
     }
     const TableLimits small = limits_for(5, 64);
-    const Instant now = t0 + 1h + 9min;  // ten windows are over
+    const Instant now = t0 + 1h + 9min;  // ten keys have expired
     IdempotencyTable after(small, kAnchor, 1);
     for (std::size_t i = 0; i < log.size(); ++i) {
         after.recover(log[i], i, now);
@@ -527,7 +525,7 @@ TEST_F(IdempotencyTableCase, ExpiredRecordVoidsEarlierLogRecords) {
     after.recover(*long_claim.persist, 1, now);
     after.recover(*short_claim.persist, 2, now);
     EXPECT_EQ(after.find(digest_of(1)), nullptr);
-    // A release of a claim that another followed.
+    // The release of an older claim must not free a newer claim.
     after.recover(*arrive(before, 2, now).persist, 3, now);
     after.recover(ReleasedRecord{digest_of(2), {1}}, 4, now);
     EXPECT_EQ(after.find(digest_of(2))->phase, KeyPhase::kUnknown);

@@ -76,7 +76,7 @@ TEST(WaitingList, ReparkedWaitersKeepTheirOrder) {
     list.park(kA, t0 + 1s);
     list.park(kA, t0 + 2s);
     list.park(kA, t0 + 3s);
-    EXPECT_EQ(list.wake(kA).size(), 3u);  // the first runs, the others …
+    EXPECT_EQ(list.wake(kA).size(), 3u);  // first runs; others wait again
     const WaiterId second = *list.park(kA, t0 + 2s);
     const WaiterId third = *list.park(kA, t0 + 3s);
     EXPECT_THAT(list.wake(kA), ElementsAre(second, third));

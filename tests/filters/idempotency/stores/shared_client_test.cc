@@ -1,5 +1,5 @@
-// The client of shared stores, over a backend whose replies the test chooses. A real server does not produce
-// these orders of events on demand.
+// Tests the shared-store client over a backend whose replies the test controls. A real server cannot produce
+// these event orders on demand.
 #include <deque>
 
 #include "tests/filters/idempotency/stores/redis/fixture.h"

@@ -1,4 +1,4 @@
-// Tests a local store with more keys than its memory holds: its archive, its bounds and its forecast.
+// Tests a local store that has more keys than fit in memory: its archive, its limits and its forecast.
 #include <algorithm>
 #include <map>
 #include <set>
@@ -37,7 +37,7 @@ class LocalArchive : public testing::Test {
         ASSERT_EQ(store_.start(), "");
         store_.round({});
     }
-    // Returns false unless the key was executed.
+    // Returns whether the request was executed.
     bool pay(std::uint64_t key, std::size_t padding = 0, bool rejected = false) {
         const Reply reply = store_.ask(key);
         const auto* forward = result_in<Forward>(reply);
@@ -180,7 +180,7 @@ TEST_F(LocalArchive, AFullDiskGivesUpTheOldestResponsesAndRefusesKeysLast) {
     store_.settings.max_disk = {2 << 20};
     store_.settings.sync = config::SyncMode::kNone;
     restart();
-    store_.ask(1'000'000);  // pins the log's front
+    store_.ask(1'000'000);  // pins the log's oldest segment
     fill(0, 1000, 2000);
     const std::uint64_t kept = replayed(0, 1000);
     EXPECT_GT(kept, 400u);
@@ -508,7 +508,7 @@ TEST_F(LocalArchive, AListingMissesNoKeyWhileKeysMove) {
         EXPECT_FALSE(store_.engine->list({.phase = {}, .key = {}, .cursor = cursor}).ok()) << cursor;
 }
 
-// The model is the end of each key's window.
+// The reference model is the time at which each key's TTL ends.
 TEST_F(LocalArchive, AKeyIsExecutedExactlyWhenItHasExpiredOrWasFreed) {
     store_.pack_bytes = 2 << 10;
     store_.segment_bytes = 4 << 10;

@@ -1,6 +1,6 @@
 // Tests these guarantees across crashes and failing or full disks, for any seed and any crash point:
-//   * a key that was forwarded is not forwarded again in its window, unless its release was reported
-//   * a response that was reported as recorded is replayed, and no other one
+//   * a key that was forwarded is not forwarded again within its TTL, unless its release was reported
+//   * a response that was reported as recorded is replayed, and never a different one
 //   * a key whose release was confirmed, or that was never forwarded, is free
 // (A key is free only while the disk works. After a crash during its claim's write, a key that was never
 // forwarded may read as unknown.)
@@ -99,7 +99,7 @@ class Model {
 
     std::size_t parked() const { return asked_.size(); }
 
-    // Everything in flight ends; a working disk is given.
+    // Finishes everything in flight. The disk must be working.
     void finish() {
         store.pass_time(2min);
         while (!owners_.empty()) {
@@ -117,7 +117,7 @@ class Model {
 
   private:
     struct Known {
-        bool forwarded = false;           // and its release was not reported
+        bool forwarded = false;           // and not reported as released
         bool free = false;                // released, durably
         std::optional<std::string> done;  // confirmed
     };
@@ -141,7 +141,7 @@ class Model {
         } else if (ending == kReleased) {
             told.released = true;
             what = Released{};
-            // From here on another may run, whether the store hears of it or not.
+            // From now on, a duplicate may run, whether or not the store learns of the release.
             keys_[key].forwarded = false;
         }
         told_.emplace(next_slot_, told);
@@ -177,7 +177,7 @@ class Model {
             known.free = false;
             ++seen_.replayed;
         } else if (result_in<StoreFailed>(reply) != nullptr) {
-            known.free = false;  // its claim may be in the log when the machine stops
+            known.free = false;  // its claim may be logged
             ++seen_.refused;
         } else {
             if (result_in<OutcomeUnknown>(reply) != nullptr) ++seen_.unknown;
@@ -195,7 +195,7 @@ class Model {
     std::vector<std::pair<std::uint64_t, Owner>> owners_;
 };
 
-// The same rounds, stopped at each change that they make on the disk.
+// Runs the same rounds repeatedly, and cuts the power at each successive disk change.
 void lose_power_at_every_point(std::uint64_t pack_bytes) {
     Seen seen;
     bool died = true;

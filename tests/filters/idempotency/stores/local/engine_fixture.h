@@ -41,7 +41,7 @@ class EngineOnDisk {
     Duration time{std::chrono::hours(1000)};
     Duration wall_error{};
 
-    // Sums up the delays that the engine has asked for.
+    // The sum of the delays that the engine has requested.
     Duration delayed{};
 
     Counter errors;

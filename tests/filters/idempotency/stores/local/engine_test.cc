@@ -1,4 +1,4 @@
-// A local store on a disk that is full, fails, is locked, or holds what it does not know.
+// Tests a local store whose disk is full, fails, is locked, or contains unknown data.
 #include "filters/idempotency/stores/local/engine.h"
 
 #include <algorithm>
@@ -40,7 +40,7 @@ class LocalEngineTest : public testing::Test {
     bool complete(std::uint64_t key, const Owner& owner, std::string body) {
         return durable(store_.tell(key, owner, Completed{{200, response(std::move(body))}}));
     }
-    // Returns the file that has this text, or an empty string.
+    // Returns the path of the file that contains `text`, or an empty string.
     std::string file_with(const std::string& text) {
         for (const std::string& path : disk_.paths())
             if (disk_.read(path).find(text) != std::string::npos) return path;
@@ -93,13 +93,13 @@ TEST_F(LocalEngineTest, AFullDiskRefusesClaimsAndIsWrittenAgainWhenThereIsSpace)
     start();
     const Owner owner = claim(1);
     disk_.capacity = 0;
-    EXPECT_FALSE(complete(1, owner, std::string(300 << 10, 'x')));  // beyond what is written ahead
+    EXPECT_FALSE(complete(1, owner, std::string(300 << 10, 'x')));  // exceeds the preallocated space
     EXPECT_FALSE(store_.engine->status().ok);
     EXPECT_NE(store_.engine->status().problem.find("No space left"), std::string::npos)
         << store_.engine->status().problem;
     EXPECT_GT(store_.errors.value(), 0u);
     EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr) << "memory knows it";
-    // Until nothing fits any more.
+    // Keep claiming keys until nothing fits.
     bool refused = false;
     for (std::uint64_t key = 100; key < 5000 && !refused; ++key)
         refused = result_in<StoreFailed>(store_.ask(key)) != nullptr;
@@ -119,7 +119,7 @@ TEST_F(LocalEngineTest, AFullDiskRefusesClaimsAndIsWrittenAgainWhenThereIsSpace)
 TEST_F(LocalEngineTest, ADiskThatIsNearlyFullDoesNotFillTheApplicationLog) {
     const LogText log;
     start();
-    disk_.capacity = 300 << 10;  // claims fit, large responses do not
+    disk_.capacity = 300 << 10;  // only large responses fail
     const auto flap = [&](std::uint64_t key) {
         EXPECT_FALSE(complete(key, claim(key), std::string(300 << 10, 'x')));
     };
@@ -263,7 +263,7 @@ TEST_F(LocalEngineTest, OnAQuietServiceAResponseLeavesTheDiskSoonAfterItsWindow)
         for (int minute = 0; minute < 140; ++minute, ++key) {
             complete(key, claim(key), "receipt " + std::to_string(key) + ".");
             if (event == Event::kRestart) restart();
-            // A step of the clock moves old keys into a segment of young ones.
+            // A clock jump moves old keys into a segment that holds recent ones.
             if (event == Event::kMove && minute == 30) store_.wall_error += 2s;
             store_.pass_time(1min);
             if (key >= 66) {
@@ -352,8 +352,7 @@ TEST_F(LocalEngineTest, AResolutionThatCannotBeWrittenIsAnErrorAndLeavesTheKeyUn
     }
 }
 
-// Opening
-// ---------------------------------------------------------------------------------------------------------
+// ---- opening ----------------------------------------------------------------------------------------------
 
 TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndResponses) {
     start();
@@ -380,7 +379,7 @@ TEST_F(LocalEngineTest, ADamagedLogServesItsOtherKeysAndReportsTheLossUntilItsFi
     for (int life = 0; life < 3; ++life) {
         restart();
         EXPECT_THAT(store_.engine->status().damage, testing::ElementsAre(testing::HasSubstr(name)));
-        if (life == 0) continue;  // stops before any key has moved
+        if (life == 0) continue;  // stops before any key moves
         store_.pass_time(1s);
         for (std::uint64_t key = 0; key < 100; ++key)
             EXPECT_EQ(result_in<Replay>(store_.ask(key)) != nullptr, key != 50) << key;
@@ -489,7 +488,7 @@ TEST_F(LocalEngineTest, AClockThatWasSetFarBackKeepsAKeyForOneWindowMore) {
     EXPECT_NE(result_in<Forward>(store_.ask(1)), nullptr);
 }
 
-// Both orders: the key came before the clock was set right, or after.
+// Covers keys that were claimed both before and after the clock was corrected.
 TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
     store_.policy.window = 24h;
     store_.wall_error = -48h;
@@ -497,7 +496,7 @@ TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
     for (std::uint64_t key = 1; key <= 5000; ++key)
         complete(key, claim(key), std::string(500, 'x'));
     store_.wall_error = Duration(0);
-    store_.pass_time(1s);  // ends with a round, which sees the new time
+    store_.pass_time(1s);  // this round sees the jump
     store_.pass_time(1s);
     complete(5001, claim(5001), "late");
     restart();
@@ -508,7 +507,7 @@ TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
 }
 
 TEST_F(LocalEngineTest, AClockThatIsSetRewritesTheLogOnce) {
-    store_.policy.window = 24h;  // no segment ends by age meanwhile
+    store_.policy.window = 24h;  // no segment ages out meanwhile
     start();
     complete(1, claim(1), "one");
     const std::uint64_t before = disk_.sync_calls();

@@ -36,7 +36,7 @@ class LocalRoundsTest : public testing::Test {
             {{client, slot},
              ClaimCommand{{digest(key), digest(1000), digest(key), {}, label}, policy_, {slot + 1}, now_}});
     }
-    // All of these keys have one operation.
+    // All keys that are claimed this way belong to the same operation.
     void ask_with_credentials(std::uint32_t slot, int key) {
         rounds_.apply(
             {{1, slot}, ClaimCommand{{digest(key), digest(1000), digest(2000)}, policy_, {slot + 1}, now_}});
@@ -63,7 +63,7 @@ class LocalRoundsTest : public testing::Test {
             if (reply.ticket == Ticket{client, slot}) return &reply;
         return nullptr;
     }
-    // Null: no reply, or another result.
+    // Returns null if there is no reply, or if its result is not a V.
     template <typename V>
     const V* result(std::uint32_t slot, std::uint32_t client = 1) {
         const Reply* reply = reply_to(slot, client);
@@ -71,7 +71,7 @@ class LocalRoundsTest : public testing::Test {
         const auto* result = std::get_if<ClaimResult>(&reply->what);
         return result != nullptr ? std::get_if<V>(result) : nullptr;
     }
-    // Returns the client's keys of a whole listing, and counts its steps.
+    // Returns the client-supplied keys of a complete listing, and counts the listing's steps.
     std::multiset<std::string> list(KeyQuery query) {
         std::multiset<std::string> keys;
         steps_ = 0;
@@ -210,7 +210,7 @@ TEST_F(LocalRoundsTest, AResponseThatCouldNotBeWrittenIsReportedAndWrittenLater)
     fail();
     ASSERT_NE(reply_to(0), nullptr);
     EXPECT_FALSE(std::get<SettledReply>(reply_to(0)->what).durable);
-    // It fails again, then not.
+    // The first rewrite fails too, and the second one succeeds.
     for (const bool works : {false, true}) {
         now_ += 1s;
         ASSERT_TRUE(rounds_.rewrite(now_, 0));
@@ -300,7 +300,7 @@ TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
     claim(1, 2);
     claim(2, 3);
     EXPECT_EQ(rounds_.low_water(), 1u);
-    ASSERT_TRUE(rounds_.rewrite(now_, 300));  // two of them
+    ASSERT_TRUE(rounds_.rewrite(now_, 300));  // moves two of the keys
     EXPECT_EQ(rounds_.records().size(), 2u);
     commit();
     EXPECT_EQ(rounds_.low_water(), 3u);

@@ -1,4 +1,5 @@
-// Tests the store with its thread. Loops on several threads each get every reply once, on their own thread.
+// Tests the store with its thread. Loops on several threads must each get every reply once, on their own
+// thread.
 #include "filters/idempotency/stores/local/store.h"
 
 #include <algorithm>
@@ -22,7 +23,7 @@ namespace {
 using namespace std::chrono_literals;
 using http::test::LoopRun;
 
-// Remembers what it is told.
+// Records the results that it receives.
 class Asker final : public Claimant {
   public:
     void on_claim_result(const ClaimResult& v) override {
@@ -325,7 +326,7 @@ TEST_F(LocalStoreTest, ReadOnlyDirectoryIsReportedWithAdvice) {
     EXPECT_NE(open().find("write permission on this directory"), std::string::npos);
 }
 
-// One worker: its own loop, thread and client; keeps `parallel` exchanges with random keys going.
+// A worker with its own loop, thread and client. It keeps `parallel` exchanges with random keys in flight.
 class Hammer {
   public:
     Hammer(LocalStore& store, std::uint64_t seed, std::vector<std::atomic<int>>& running,
@@ -413,7 +414,7 @@ class Hammer {
 TEST_F(LocalStoreTest, ManyThreadsForwardEachKeyOnce) {
     for (const auto kind : {config::StoreKind::kMemory, config::StoreKind::kLog}) {
         settings_.kind = kind;
-        // With this bound, keys move into the archive meanwhile.
+        // With this limit, keys are moved to the archive during the test.
         settings_.max_disk = {16 << 20};
         ASSERT_EQ(open(), "");
         constexpr int kExchanges = 3000;

@@ -1,4 +1,4 @@
-// Hash tags, redirects and risks as tables, and wait_replicas against a real replica.
+// Tests hash tags, redirects and risks with tables of cases, and wait_replicas against a real replica.
 #include "filters/idempotency/stores/redis/cluster.h"
 
 #include <array>

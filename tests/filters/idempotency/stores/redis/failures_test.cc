@@ -1,4 +1,5 @@
-// What the Redis store does when Redis is slow, gone, full, misconfigured, or something else altogether.
+// Tests the Redis store when Redis is slow, down, full or misconfigured, or when the server is not Redis at
+// all.
 #include <array>
 
 #include <poll.h>
@@ -90,7 +91,7 @@ TEST(RedisFailures, AStoreThatIsDownSaysSoAtOnceAndComesBack) {
     ASSERT_TRUE(worker.run.until([&] { return worker.client->ready(); }));
     EXPECT_EQ(worker.shared->connected, 1u);
     EXPECT_EQ(worker.shared->clients, 1u);
-    EXPECT_NE(worker.asked(after, "k").as<Forward>(), nullptr);  // it kept nothing: no persistence
+    EXPECT_NE(worker.asked(after, "k").as<Forward>(), nullptr);  // no persistence, so it forgot
     EXPECT_EQ(log.count("cannot be reached"), 1u) << log.text();
     EXPECT_EQ(log.count("is responding again"), 1u) << log.text();
 }
@@ -200,7 +201,7 @@ TEST(RedisFailures, AClaimAfterAReconnectWaitsForTheCheckOfTheFormat) {
     EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);
 }
 
-// Closes the worker's idle connection, and sends a claim as soon as the worker has noticed.
+// Closes the worker's idle connection, and sends a claim as soon as the worker notices.
 void claim_while_reconnecting(const RedisServer& server, Worker& worker, TestCall& call) {
     server.ask({"CLIENT", "KILL", "TYPE", "normal"});
     worker.run.settle(3);
@@ -211,7 +212,7 @@ TEST(RedisFailures, ClosedIdleConnectionIsNotAnOutage) {
     const LogText log;
     const RedisServer server;
     config::StoreSettings settings = settings_for(server);
-    // Where this name also resolves to ::1, the worker must return to the address that worked.
+    // On machines where this name also resolves to ::1, the worker must reconnect to the address that worked.
     settings.url.hosts.front().host = "localhost";
     Worker worker(settings);
     TestCall call;
@@ -255,7 +256,7 @@ TEST(RedisFailures, WrongPasswordIsReportedWithoutRevealingIt) {
     EXPECT_EQ(log.count("horse"), 0u);
 }
 
-// Redis quotes the arguments of a command that it does not know.
+// Redis echoes the arguments of an unknown command in its error message.
 TEST(RedisFailures, APasswordIsNotShownByARedisThatKnowsNoAuth) {
     const LogText log;
     const RedisServer server({"--rename-command", "AUTH", ""});
@@ -366,7 +367,7 @@ TEST(RedisFailures, AdminQueriesReportWhyRedisFailed) {
     EXPECT_FALSE(view->ok());
 }
 
-// Something else listens there. Whatever it says, the process goes on.
+// Another kind of server listens on the port. Whatever it sends, the process must keep running.
 TEST(RedisFailures, DisconnectsFromANonRedisServer) {
     for (const std::string first_bytes :
          {"+OK POP3 ready\r\n", ":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n:7\r\n:8\r\n:9\r\n:10\r\n",

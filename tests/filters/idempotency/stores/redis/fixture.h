@@ -26,7 +26,7 @@ inline Digest digest(const std::string& name) {
     return key_digest({}, "test", name);
 }
 
-// "k/alice" and "k/bob" are two keys with one operation.
+// "k/alice" and "k/bob" are two keys that belong to the same operation.
 inline KeyedRequest request_of(const std::string& key, const std::string& fingerprint = "f") {
     const std::string name = key.substr(0, key.find('/'));
     return {digest(key), digest(fingerprint), digest(name), {}, {"payments", name, "id of " + key}};
@@ -37,7 +37,7 @@ inline std::string name_in_redis(const std::string& key) {
         {.tag = redis_tag(request_of(key).label.key), .id = digest(key)});
 }
 
-// Returns the stored phase, with which a record begins.
+// Returns the key's phase, which is the first byte of its record.
 inline std::string phase_in(const RedisServer& server, const std::string& name) {
     const std::string first_byte = server.ask({"GETRANGE", name, "0", "0"});
     return std::string(state_name(static_cast<KeyPhase>(first_byte[0])));
@@ -83,7 +83,7 @@ inline config::StoreSettings settings_for(const RedisServer& server) {
     settings.kind = config::StoreKind::kRedis;
     settings.url.hosts = {server.address()};
 
-    // A stall must not cause a timeout. The tests of timeouts set their own.
+    // Long timeouts keep a machine stall from failing a test. The timeout tests set their own values.
     settings.connect_timeout = 5s;
     settings.operation_timeout = 5s;
     return settings;

@@ -1,6 +1,6 @@
-// Compares the transactions with rules/table.cc. Random sequences on a few keys, under a test clock, must
-// give the same results and leave the same state. The table never restores a claim, so that has tests of its
-// own.
+// Compares the Redis transactions with rules/table.cc. Random operations on a few keys, under a test clock,
+// must give the same results and leave the same state in both. The table never restores a claim, so restoring
+// has separate tests.
 #include <map>
 #include <set>
 
@@ -21,8 +21,8 @@ std::int64_t micros_at(Instant at) {
            std::chrono::duration_cast<std::chrono::microseconds>(at.time_since_epoch()).count();
 }
 
-// This precedes each script. It replaces the expiry of Redis with a sorted set and the test's clock, and is
-// as strict as some hosted servers.
+// This code is prepended to each script. It replaces Redis's key expiry with a sorted set and the test's
+// clock, and is as strict as some hosted servers.
 constexpr std::string_view kTestClock = R"lua(
 local real = redis.call
 local now = tonumber(real('GET', 'now'))
@@ -107,7 +107,7 @@ class Scripts {
 
 constexpr std::size_t kReplies = std::variant_size_v<ClaimReply>;
 using Seen = std::map<std::string, std::uint64_t>;  // by outcome
-// These are the replies to claims but the failure, to reports, to renewals and to resolutions.
+// The number of distinct replies: to claims (except the failure), to reports, to renewals and to resolutions.
 constexpr std::size_t kOutcomes = (kReplies - 1) + 5 + 2 + 4;
 
 class Comparison {
@@ -153,7 +153,7 @@ class Comparison {
 
     void arrives(std::size_t number) {
         const std::string body = random_.below(8) == 0 ? "other" : "same";
-        // Two neighbouring keys stand for two credentials. Some requests name another partition.
+        // Two adjacent keys represent two sets of credentials. Some requests name a different partition.
         const std::string partition = random_.below(16) == 0 ? "other" : "same";
         KeyedRequest request{digest_of(number), digest(body),
                              operation_digest(digest_of(number / 2), digest(body), partition)};
@@ -204,14 +204,14 @@ class Comparison {
         }
     }
 
-    // Returns mostly the last owner, which may have reported already, and at times a former one.
+    // Usually returns the latest owner, which may already have reported, and sometimes an earlier one.
     const Granted* pick_owner(std::size_t number) {
         const std::vector<Granted>& owners = owners_[number];
         if (owners.empty()) return nullptr;
         return random_.below(4) == 0 ? &owners[random_.below(owners.size())] : &owners.back();
     }
 
-    // The table never loses a claim. With this age the scripts restore none.
+    // The table never loses a claim, so use an age at which the scripts do not restore claims either.
     static constexpr Duration kAge = std::chrono::hours(1);
 
     void renews(std::size_t number) {
@@ -227,7 +227,7 @@ class Comparison {
         const Granted* const granted = pick_owner(number);
         if (granted == nullptr) return;
         const Owner owner = granted->owner;
-        // A young claim reports without a read.
+        // The report of a recent claim does not read the key first.
         const bool true_age = phase_of(number) != KeyPhase::kAbsent && random_.below(4) != 0;
         const Duration age = true_age ? now_ - granted->sent : kAge;
         Generation generation = granted->generation;
@@ -298,7 +298,7 @@ class Comparison {
         }
     }
 
-    // A listing reads each member of the set, so an expired key may remain there.
+    // An expired key may remain in the set, because a listing reads each member anyway.
     void lists() {
         for (std::size_t i = 0; i < owners_.size(); ++i) {
             if (phase_of(i) == KeyPhase::kAbsent) continue;
@@ -333,7 +333,7 @@ TEST(RedisModel, TransactionsMatchThePolicy) {
         EXPECT_GT(times, 20u) << outcome << " hardly occurred";
 }
 
-// The operation's entry names a key that is gone, so each claim reads, decides and swaps.
+// The operation's entry refers to a key that no longer exists, so each claim has to read, decide and swap.
 TEST(RedisModel, InterleavedClaimsOfOneOperationHaveOneWinner) {
     const RedisServer server;
     Scripts redis(server);
@@ -358,7 +358,7 @@ TEST(RedisModel, InterleavedClaimsOfOneOperationHaveOneWinner) {
     }
 }
 
-// One claim, whose owner's commands arrive late.
+// Sets up one claim whose owner's commands arrive late.
 class RedisLateCommands : public ::testing::Test {
   protected:
     RedisLateCommands() { redis.claim(claim); }

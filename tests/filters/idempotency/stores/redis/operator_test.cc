@@ -1,4 +1,4 @@
-// An operator's queries to a real Redis: listing, counting and resolving.
+// Tests an operator's queries against a real Redis: listing, counting and resolving.
 #include <set>
 
 #include "tests/base/uv/free_port.h"
@@ -213,7 +213,7 @@ TEST(RedisOperator, AnErrorFailsTheProbeUnlessOnlyPingIsForbidden) {
     EXPECT_TRUE(passes());
     ASSERT_TRUE(server.ask({"ACL", "SETUSER", "default", "+ping"}).starts_with("OK"));
 
-    // A replica without its master keeps the connection, and replies MASTERDOWN.
+    // A replica that has lost its master keeps the connection open, and replies MASTERDOWN.
     server.ask({"REPLICAOF", "127.0.0.1", std::to_string(uv::free_port())});
     EXPECT_FALSE(passes());
 }

@@ -1,4 +1,4 @@
-// Real Sentinels replace a master that is killed, or one that is healthy.
+// Tests failovers in which real Sentinels replace a killed master or a healthy one.
 #include "filters/idempotency/stores/redis/sentinels.h"
 #include "tests/base/uv/free_port.h"
 #include "tests/filters/idempotency/stores/redis/fixture.h"
@@ -31,7 +31,7 @@ config::StoreSettings settings_of(std::vector<config::HostPort> sentinels, const
     return settings;
 }
 
-// The Sentinels are followed on the worker's own loop.
+// A worker that tracks the Sentinels on its own loop.
 struct Follower : Worker {
     explicit Follower(const config::StoreSettings& settings, Duration ask_every = 1s)
         : Worker(settings, false), sentinels(run.loop(), shared->settings, shared->master, ask_every) {}
@@ -69,7 +69,7 @@ TEST(RedisSentinel, APlannedFailoverIsFollowedByItsAnnouncementsAndLosesNoKey) {
     ASSERT_TRUE(worker.hears(sentinel, {"CLIENT", "LIST"}, " sub=3 "));
     ASSERT_TRUE(worker.hears(sentinel, {"SENTINEL", "replicas", "payments"}, "master-link-status\nok"));
 
-    // The promotion lasts as long as the replica is paused.
+    // The promotion cannot finish while the replica is paused.
     replica.pause();
     ASSERT_EQ(sentinel.ask({"SENTINEL", "FAILOVER", "payments"}), "OK");
     ASSERT_TRUE(worker.run.until(
@@ -116,7 +116,7 @@ TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     RedisServer master;
     const RedisServer replica({"--replicaof", "127.0.0.1", std::to_string(master.port())});
     const RedisServer sentinel = sentinel_of(master);
-    // The first one is down.
+    // The first Sentinel is down.
     Follower worker(settings_of({{"127.0.0.1", uv::free_port()}, sentinel.address()}, "payments"));
     ASSERT_TRUE(worker.becomes_ready());
     TestCall first, duplicate, fresh;

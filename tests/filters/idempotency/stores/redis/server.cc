@@ -115,7 +115,7 @@ void RedisServer::start() {
     }
     ::close(ends[1]);
     output_ = ends[0];
-    // Nothing reads the pipe after this loop. It has room for the later output.
+    // Nothing reads the pipe after this loop. Its buffer is large enough for the later output.
     std::string said;
     char buffer[4096];
     while (said.find(ready_) == std::string::npos) {

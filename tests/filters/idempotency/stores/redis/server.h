@@ -14,8 +14,8 @@ namespace outrider::idempotency::test {
 
 class RedisServer {
   public:
-    // Starts the server, and waits until it serves. `options` go on its command line,
-    // such as "--requirepass", "x".
+    // Starts the server, and waits until it is ready. `options` go on its command line, such as
+    // "--requirepass", "x".
     explicit RedisServer(std::vector<std::string> options = {});
 
     // Starts a Sentinel with these lines of configuration.
@@ -52,7 +52,7 @@ class RedisServer {
     std::filesystem::path directory_;
     std::vector<std::string> command_;
 
-    // The text that the server prints once it serves.
+    // The message that the server prints once it is ready.
     std::string ready_;
 
     std::uint16_t port_ = 0;

@@ -1,4 +1,4 @@
-// The Redis store against a real Redis: claim results, waiting, and the number of writes.
+// Tests the Redis store against a real Redis: claim results, waiting, and the number of writes.
 #include <thread>
 
 #include "tests/filters/idempotency/stores/redis/fixture.h"
@@ -6,8 +6,8 @@
 namespace outrider::idempotency::test::redis_store_test {
 namespace {
 
-// Makes an owner whose attempt ends soon, and returns its key. On a slow machine an attempt may end before
-// the reply arrives; that claim makes no owner.
+// Claims a key with a short attempt, and returns that key. On a slow machine the attempt may end before the
+// reply arrives. Such a claim has no owner, so this tries again with another key and a longer attempt.
 std::string own_briefly(Worker& worker, TestCall& call, IdempotencyPolicy brief) {
     std::string key = "k";
     while (worker.asked(call, key, brief).as<Forward>() == nullptr) {
@@ -121,7 +121,8 @@ TEST(RedisStore, DuplicatesWaitAndGetTheResponseFromOnePoll) {
         EXPECT_EQ(call.as<Replay>()->response->body, "once");
     }
     EXPECT_EQ(other.shared->waiting, 0u);
-    // The settling one, and those who asked: one or two, not twenty.
+    // Expect one script call for the settlement, and one or two polls instead of one for each of the 20
+    // waiters.
     const std::string stats = server.ask({"INFO", "commandstats"});
     const std::string_view calls = "cmdstat_evalsha:calls=";
     ASSERT_NE(stats.find(calls), std::string::npos);
@@ -179,7 +180,7 @@ TEST(RedisStore, AReleaseLeavesNothingButTheMarkerOfTheFormat) {
     EXPECT_EQ(server.ask({"DBSIZE"}), "1");
 }
 
-// Redis may evict a key and keep the entry of its operation.
+// Redis may evict a key but keep the entry for its operation.
 TEST(RedisStore, AnOperationWhoseKeyIsGoneIsFree) {
     const RedisServer server;
     Worker worker(settings_for(server));
