@@ -1,3 +1,3 @@
-# The directories base, config, filters, proxy, control and cli mirror the product. The others hold tests of
-# the whole.
+# The directories base, config, filters, proxy, control and cli mirror the source tree. The other directories
+# contain project-wide tests.
 outrider_subfolders()

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Keeps the documentation true: names each statement that the tree or the binary does not bear out.
+"""Checks the documentation, and reports each statement that contradicts the source tree or the binary.
 
     docs.py ROOT OUTRIDER      exit 0: true; 1: each false statement as file:line: rule: what
 
 pages.py checks the links. Rules:
   file        a file or directory named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
-  toml        a TOML block is a whole configuration that `outrider validate` takes; so is each one in deploy/
+  toml        each TOML block, also in deploy/, is a whole configuration that `outrider validate` accepts
   admin       each admin path that a page names is in docs/reference/admin.md, with that method
   subcommand  `outrider NAME --option` is in the binary's --help
   error       a Proxy-Status error is one of proxy/failure/problem.cc
@@ -31,7 +31,8 @@ OMITTED = {"[[listener]]": 'name = "inbound"\nlisten = "0.0.0.0:8080"',
            "[[route]]": 'listener = "inbound"\ncluster = "app"',
            "[[cluster]]": 'name = "app"\nendpoints = ["127.0.0.1:3000"]'}
 SECRETS = ("OUTRIDER_CONTROL_SECRET", "OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LEDGER_SECRET", "ROOMS_SECRET")
-# A reader sets these variables. The public key is the first one of RFC 8032, section 7.1.
+# Readers are expected to set these variables. The public key is the first test vector of RFC 8032, section
+# 7.1.
 VARIABLES = {"DATABASE_URL": "postgres://shop@db/shop", "HOME": "/home/shop",
              **dict.fromkeys(SECRETS, "k" * 32), "POD_IP": "10.0.0.7",
              "ROLLOUT_PUBLIC_KEY": "ed25519:d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"}
@@ -79,7 +80,7 @@ def documents(root: str) -> List[str]:
 
 
 def split(text: str) -> Tuple[str, List[Block]]:
-    """The text with its fenced blocks blanked (lines keep their numbers), and the blocks."""
+    """Returns the text with its fenced blocks blanked out (line numbers are preserved), and the blocks."""
     blocks: List[Block] = []
 
     def replace(match: "re.Match[str]") -> str:
@@ -95,7 +96,7 @@ def at(text: str, position: int) -> int:
 
 
 def slug(heading: str) -> str:
-    """Returns the anchor that GitHub makes of a heading."""
+    """Returns the anchor that GitHub generates for a heading."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-")
 
 
@@ -155,7 +156,7 @@ def configurations(root: str) -> Iterator[Tuple[str, int, str]]:
         # The templates of the chart are checked in their rendered form, deploy/kubernetes/control.yaml.
         if path.startswith("deploy/") and path.endswith(".yaml") and "/templates/" not in path:
             text = read(root, path)
-            # A block scalar: every following line that is empty or further in.
+            # Matches a YAML block scalar: all following lines that are empty or indented further.
             for match in re.finditer(r"^( *)[\w.-]+\.toml: \|\n((?:\1 +[^\n]*\n|[ \t]*\n)+)", text, re.M):
                 yield path, at(text, match.start(2)), textwrap.dedent(match.group(2))
         if path.startswith(("examples/", "deploy/")) and path.endswith(".toml"):
@@ -173,7 +174,7 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
                                  check=False, timeout=30,
                                  env={**os.environ, **VARIABLES})
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
-        # The certificates that a page names are on the reader's machine.
+        # The certificates that a page refers to exist only on the reader's machine.
         output = re.sub(r"\nblock: warning: tls: the certificate file cannot be read: no such file.*\Z", "",
                         output)
         if re.search(r'^secret *= *\[?"(?!(\$|\\u0024)\{)', text, re.M):
@@ -186,11 +187,11 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
 
 
 def check_admin(root: str) -> Iterator[Violation]:
-    """reference.py keeps the reference's table equal to the program."""
+    """Checks admin paths against the reference's table, which reference.py keeps in sync with the program."""
     rows = re.findall(r"^\| `(/[\w/{}.]*)` \| (GET|POST) \|", read(root, ADMIN_REFERENCE), re.M)
     served: Dict[str, str] = dict(rows)
     for document in documents(root):
-        if document == "docs/explanations/http.md":  # speaks of requests, not of the admin interface
+        if document == "docs/explanations/http.md":  # shows ordinary HTTP requests
             continue
         text = read(root, document)
         for match in re.finditer(r"`(GET|POST) (/[\w/.]+)", text):
@@ -200,7 +201,8 @@ def check_admin(root: str) -> Iterator[Violation]:
 
 
 def commands_of(text: str) -> Iterator[Tuple[int, List[str]]]:
-    """Command lines that begin with outrider: in code, in blocks, in manifests, in units."""
+    """Yields the command lines that start with `outrider`, from inline code, code blocks, manifests and
+    systemd units."""
     prose, blocks = split(text)
     for match in CODE.finditer(prose):
         if match.group(1).startswith("outrider "):
@@ -230,13 +232,14 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
     paths = documents(root) + [p for p in tree(root) if p.startswith("deploy/")]
     for path in paths:
         for line, words in commands_of(read(root, path)):
-            # `outrider ctl: …` is what it says on stderr.
+            # `outrider ctl: …` is an error message, not a command.
             if not words or words[0].startswith("--") or words[0].endswith(":"):
                 continue
             if words[0] not in known:
                 yield Violation(path, line, "subcommand", f"outrider {words[0]} is not in --help")
                 continue
-            # `ctl kv get`: an option may be that of the command or of those it belongs to.
+            # For a nested command such as `ctl kv get`, an option may belong to the command or to any of its
+            # parents.
             command: Tuple[str, ...] = (words[0],)
             text = help_of(*command)
             for word in words[1:]:

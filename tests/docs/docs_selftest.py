@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""docs.py finds what it says it finds: a small tree that is true, and then one lie after another."""
+"""Tests docs.py: it must accept a small correct tree, and report each error that is introduced into it."""
 
 import os
 import stat
@@ -42,7 +42,8 @@ TREE = {
 
 class Docs(unittest.TestCase):
     def found(self, **lies):
-        """The rules broken when `old` of a file (its name with _ for / and .) is replaced by `new`."""
+        """Returns the rules that fail after a replacement. Each keyword is a file name, with _ for / and .,
+        and its value is (old, new)."""
         with tempfile.TemporaryDirectory() as root:
             for path, text in TREE.items():
                 key = path.replace("/", "_").replace(".", "_")

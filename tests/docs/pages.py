@@ -83,7 +83,7 @@ def check(root: str) -> List[Violation]:
     for path in files:
         if path.endswith(".md"):
             found += check_links(root, path)
-        # The self-tests invent pages.
+        # The self-tests refer to pages that do not exist.
         if not path.endswith("_selftest.py"):
             found += check_references(root, path)
     pages = [path for path in files if path.startswith("docs/") and path.endswith(".md")]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""pages.py accepts a small correct tree, and names each mistake that is put into it."""
+"""Tests pages.py: it must accept a small correct tree, and report each error that is introduced into it."""
 
 import pathlib
 import tempfile

@@ -12,7 +12,7 @@ import subprocess
 import sys
 
 MARK = "<!-- tests/docs/reference.py writes the rest of this page. -->\n"
-HELP_COLUMN = 28  # CLI11 begins a description this far after its name
+HELP_COLUMN = 28  # CLI11's description offset
 STRINGS = r'(?:"(?:[^"\\]|\\.)*"\s*)+'
 
 
@@ -22,7 +22,8 @@ def table(head, rows):
 
 
 def entries(text):
-    """Yields the names and descriptions in a help text. Types are left out: versions of CLI11 differ."""
+    """Yields the names and descriptions in a help text. It omits types, which differ between CLI11
+    versions."""
     for found in re.finditer(r"^( {2,4})(\S.*)(?:\n {30,}(.*))?", text, re.M):
         name, *kind = found[2].split(" ", 2)
         if len(found[1]) == 2 and not re.match(r"[a-z-]", name) or name in ("-h,--help", "Options:"):
@@ -118,7 +119,7 @@ def alert_rows(root):
 
 
 def alerts(root):
-    """Alerts with the same meaning share a row."""
+    """Generates the table of alerts. Alerts with the same meaning share a row."""
     def described(harm):
         return f"{'warning' if harm in ('None', 'Refusals') else '**critical**'}: `{harm.lower()}`"
 
@@ -136,7 +137,7 @@ def alerts(root):
 
 
 def mismatches(root):
-    """Maps each hand-written page to the names that only the page has, or only the sources."""
+    """Maps each handwritten page to the names that appear only on the page or only in the sources."""
     declared = {row[0] for row in alert_rows(root)}
     raised = in_sources(root, r'\.id = \{"([a-z ]+)"', "proxy/admin/*.cc")
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")

@@ -1,19 +1,18 @@
-// A clock that is wrong, under a real process: LD_PRELOAD=libfaulty_clock.so.
-// integration/harness/faults/faulty_clock.py drives it.
+// Injects clock faults into a real process: LD_PRELOAD=libfaulty_clock.so.
+// integration/harness/faults/faulty_clock.py controls it.
 //
-// It stands between the process and the reading of clocks, and nowhere else: what the kernel times
-// (epoll_wait, sleeps) takes as long as it does. (Debian's libfaketime also rewrites sleeps and timed waits,
-// some of which then fail when its time is changed.)
+// It intercepts only clock reads. Waits that the kernel times (epoll_wait, sleeps) take their real time.
+// (Debian's libfaketime also rewrites sleeps and timed waits, and some of those fail when its time is
+// changed.)
 //
 // Invariants
-//   * The wall clock is the machine's and `wall_offset_nanos`: it jumps when that is written.
-//   * The monotonic clocks (CLOCK_BOOTTIME, too) are the machine's when the library is loaded, and runs from
-//   there at the rate that was set then.
-//     It never goes back.
-//   * All clocks are ahead by `skipped_nanos`, which only grows. A wait for an absolute time, as that of a
-//     condition variable, then times out later by as much.
+//   * The wall clock is the machine's plus `wall_offset_nanos`, so it jumps when that field is written.
+//   * The monotonic clocks (including CLOCK_BOOTTIME) equal the machine's when the library is loaded. From
+//     then on they run at the rate that was set at that time, and never go backward.
+//   * All clocks are ahead by `skipped_nanos`, which only grows. A wait for an absolute time, such as that of
+//     a condition variable, therefore times out later by the same amount.
 //
-// FAULTY_CLOCK_CONTROL names a file of struct Control, mapped by both sides.
+// FAULTY_CLOCK_CONTROL names a file that contains a struct Control. Both the test and this library map it.
 #include <atomic>
 #include <cstdint>
 #include <cstdio>
@@ -33,8 +32,7 @@ constexpr std::int64_t kMillion = 1'000'000;
 
 struct Control {
     std::atomic<std::int64_t> wall_offset_nanos;
-    std::atomic<std::int64_t>
-        rate_ppm;  // how much faster than the machine's the monotonic clock runs; read once
+    std::atomic<std::int64_t> rate_ppm;  // monotonic clock's speedup; read once
     std::atomic<std::uint64_t> wall_reads;
     std::atomic<std::int64_t> skipped_nanos;
 };
@@ -92,7 +90,7 @@ extern "C" __attribute__((visibility("default"))) int clock_gettime(clockid_t id
     } else if (id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE || id == CLOCK_BOOTTIME) {
         timespec monotonic = *at;
         if (id == CLOCK_BOOTTIME) real(CLOCK_MONOTONIC, &monotonic);
-        // A coarse clock may still be before the beginning.
+        // A coarse clock may still be behind `begun`.
         const std::int64_t passed = nanos_of(monotonic) - faults.begun;
         *at =
             timespec_of(nanos_of(*at) + faults.control->skipped_nanos + passed / kMillion * faults.rate_ppm +

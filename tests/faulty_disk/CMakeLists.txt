@@ -1,5 +1,5 @@
-# Not a test: a library that integration/harness/faults/faulty_disk.py preloads into nodes. Without sanitizers: it lives
-# inside programs that have their own.
+# A library that integration/harness/faults/faulty_disk.py preloads into nodes; it is not a test. It is built
+# without sanitizers, because the programs that load it have their own sanitizer runtime.
 add_library(faulty_disk MODULE faulty_disk.cc)
 target_link_libraries(faulty_disk PRIVATE ${CMAKE_DL_LIBS})
 target_compile_options(faulty_disk PRIVATE -fno-sanitize=all)

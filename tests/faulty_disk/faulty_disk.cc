@@ -1,20 +1,19 @@
-// A disk that fails when it is told to, under a real process: LD_PRELOAD=libfaulty_disk.so.
-// integration/harness/faults/faulty_disk.py drives it and carries out power losses.
+// Injects disk faults into a real process: LD_PRELOAD=libfaulty_disk.so.
+// integration/harness/faults/faulty_disk.py controls it, and simulates power losses.
 //
-// What the process does to files below FAULTY_DISK_ROOT goes to the real file system and, in order, into a
-// journal (FAULTY_DISK_JOURNAL). From it is known at any time what has been synced and what has not, so that
-// after kill -9 a power loss can be made up: the directory is rewritten from what was durable, and from as
-// much of the rest as chance decides.
+// Operations on files below FAULTY_DISK_ROOT go to the real file system, and are also recorded in order in a
+// journal (FAULTY_DISK_JOURNAL). The journal shows at any time which data has been synced. To simulate a
+// power loss after kill -9, the harness rewrites the directory from the durable data and a random part of the
+// rest.
 //
 // Invariants
-//   * An operation is in the journal only after it was done, a sync's end only after the real sync has
-//   succeeded. A process
-//     that is killed in between leaves less in the journal than it did, never more.
-//   * A sync covers what is in the journal before its beginning.
-//   * What the journal cannot follow ends the process: nothing is passed over in silence.
+//   * An operation is journaled only after it is done, and the end of a sync only after the real sync has
+//     succeeded. If the process is killed in between, the journal shows less than it did, never more.
+//   * A sync covers everything that was in the journal when the sync began.
+//   * An operation that the journal cannot represent terminates the process instead of being ignored.
 //
-// FAULTY_DISK_CONTROL names a file of struct Control, mapped by both sides: errors begin and end at once,
-// without a restart.
+// FAULTY_DISK_CONTROL names a file that contains a struct Control. Both the test and this library map it, so
+// errors start and stop immediately, without a restart.
 #include <algorithm>
 #include <array>
 #include <atomic>
@@ -40,12 +39,12 @@
 namespace {
 
 struct Control {
-    std::atomic<std::int32_t> sync_error;  // errno of every fsync and fdatasync; 0: none
-    std::atomic<std::int32_t> lie;         // not 0: they succeed and do nothing
-    std::atomic<std::int64_t> room;       // bytes that may still be written before ENOSPC; negative: no limit
-    std::atomic<std::uint64_t> failures;  // given so far
-    std::atomic<std::uint32_t> sync_delay_millis;  // of every fsync and fdatasync, before it is done
-    std::atomic<std::uint32_t> delayed;            // syncs so far that took longer
+    std::atomic<std::int32_t> sync_error;          // errno for syncs; 0: none
+    std::atomic<std::int32_t> lie;                 // nonzero: syncs falsely succeed
+    std::atomic<std::int64_t> room;                // bytes until ENOSPC; negative: unlimited
+    std::atomic<std::uint64_t> failures;           // errors injected so far
+    std::atomic<std::uint32_t> sync_delay_millis;  // delay before each sync
+    std::atomic<std::uint32_t> delayed;            // syncs delayed so far
 };
 
 struct RecordHeader {
@@ -120,7 +119,7 @@ class Disk {
             die("cannot write the journal");
     }
 
-    // How much of a write of so many bytes the disk takes; 0: it is full.
+    // Returns how many of `bytes` fit on the disk. 0 means that the disk is full.
     std::size_t take_room(std::size_t bytes) {
         std::int64_t room = control_->room;
         for (;;) {
@@ -146,7 +145,7 @@ class Disk {
         note('S', fd, id);
         if (const std::uint32_t millis = control_->sync_delay_millis) {
             ++control_->delayed;
-            // The largest value hangs until the test changes it.
+            // UINT32_MAX makes the sync hang until the test changes the value.
             if (millis != UINT32_MAX) ::poll(nullptr, 0, static_cast<int>(millis));
             while (control_->sync_delay_millis == UINT32_MAX)
                 ::poll(nullptr, 0, 1);
@@ -166,14 +165,13 @@ class Disk {
 };
 
 Disk& disk() {
-    static Disk& only = *new Disk;  // used until the very end of the process
+    static Disk& only = *new Disk;  // never destroyed: used during exit
     return only;
 }
 
 int open_file(const char* name, const char* path, int flags, mode_t mode) {
     const auto open = real<int(const char*, int, ...)>(name);
-    const bool nameless =
-        (flags & O_TMPFILE) == O_TMPFILE;  // gone with the process: nothing of it counts as kept
+    const bool nameless = (flags & O_TMPFILE) == O_TMPFILE;  // never outlives the process
     if (nameless || !disk().covers(path)) return open(path, flags, mode);
     const bool writes = (flags & (O_CREAT | O_TRUNC)) != 0;
     struct stat info = {};

@@ -77,14 +77,14 @@ struct Propose {
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size == 0) return 0;
     const auto call = static_cast<api::Call>(data[0] % (static_cast<int>(api::Call::kHealth) + 1));
-    const std::unique_ptr<char[]> exact(new char[size]);  // the sanitizer guards its ends
+    const std::unique_ptr<char[]> exact(new char[size]);  // exact size, for the sanitizer
     for (std::size_t i = 1; i < size; ++i)
         exact[i - 1] = static_cast<char>(data[i]);
     const std::string_view body(exact.get(), size - 1);
 
     const auto parsed = api::parse_request(call, body);
     if (const auto* refused = std::get_if<api::HttpResponse>(&parsed)) {
-        // Without its leader's key, etcd responds to these two with 500, and so does this API.
+        // etcd responds to these two calls with 500 if the leader's key is missing, and so does this API.
         const bool of_a_leader = call == api::Call::kProclaim || call == api::Call::kResign;
         require(refused->status / 100 == 4 || (of_a_leader && refused->status == 500),
                 "a body that is refused is the client's fault");

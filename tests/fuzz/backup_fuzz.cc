@@ -1,7 +1,7 @@
-// Reads the input as a line of a backup's stream, and as a backup file, to which it adds a valid SHA-256.
+// Reads the input as a line of a backup stream, and as a backup file, to which it adds a valid SHA-256.
 //
-// A backup that passes can be restored, and the restored directory can be saved again. snapshot_fuzz.cc
-// reaches deeper into the key space's part.
+// An accepted backup must be restorable, and the restored directory must be savable again. snapshot_fuzz.cc
+// covers the key space part in more depth.
 #include <cstddef>
 #include <cstdint>
 #include <string>

@@ -1,4 +1,4 @@
-// Takes any bytes as a member of a batch, and as the batch's response.
+// Reads the input as a member of a batch, and as the batch's response.
 //
 // Properties:
 //   * An admitted member is one value that cannot corrupt others: placed between two members, it splits out
@@ -49,7 +49,7 @@ BatchItem valid_item(BatchFormat format, BatchAdmission& admission) {
     return admission.decide(body).item;
 }
 
-// Checks the formats whose call looks like a request.
+// Checks the formats in which a batched call looks like a single request.
 void check_joined(const BatchShape& shape, std::string_view body, BatchAdmission& admission,
                   BatchSplitter& splitter) {
     const auto decision = admission.decide(body, "7");

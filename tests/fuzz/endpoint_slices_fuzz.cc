@@ -1,4 +1,4 @@
-// Takes each line as JSON: as a list of EndpointSlices if it has items, and otherwise as an event of a watch.
+// Reads each line as JSON: as a list of EndpointSlices if it has items, and otherwise as a watch event.
 #include <sstream>
 
 #include <nlohmann/json.hpp>

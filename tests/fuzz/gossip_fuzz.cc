@@ -3,7 +3,7 @@
 // Properties:
 //   * A sender without a key is never accepted.
 //   * A decoded message survives encoding and decoding.
-//   * A member always considers itself alive, and all that it sends fits a datagram and can be decoded.
+//   * A member always considers itself alive, and all that it sends fits in a datagram and can be decoded.
 //
 // The input is a list of messages. Each has a byte for the sender and the elapsed time, a length byte, and
 // that many bytes.

@@ -1,4 +1,4 @@
-// Any bytes are read as the body of a gRPC call or of a gRPC-Web response, and no message passes for
+// Reads the input as the body of a gRPC call or of a gRPC-Web response. A message must never be mistaken for
 // trailers.
 #include <cstddef>
 #include <cstdint>

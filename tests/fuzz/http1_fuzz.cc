@@ -1,10 +1,10 @@
 // Parses the input as HTTP/1.1 requests or responses.
 //
 // Properties:
-//   * Cutting the input into pieces never changes what is parsed.
+//   * Splitting the input into pieces never changes what is parsed.
 //   * Nothing is read outside of a piece; each lies in a heap block of exactly its size.
 //   * The buffer for unfinished headers is bounded.
-//   * An accepted message, rewritten by HeadWriter with outrider's framing, parses as the same message.
+//   * An accepted message, rewritten by HeadWriter with Outrider's framing, parses as the same message.
 //
 // The first byte chooses the side and the options, and the second the number of cuts. One byte per cut
 // follows, and then the message.
@@ -73,7 +73,7 @@ struct Message {
     Fields trailers;
     bool complete = false;
 
-    // Holds the header lines as outrider would forward them.
+    // Holds the header lines as Outrider would forward them.
     std::string written;
     std::string method_text;
 
@@ -197,7 +197,8 @@ Reading read(std::string_view input, const Options& options, const std::vector<s
                 require(out.error != ParseError::kNone, "a failure has its kind");
                 require(*parser.error_reason() != '\0', "a failure has a reason");
                 require(status_for(out.error) >= 400, "a failure has a status");
-                // The cuts decide how much of an unfinished body arrives before the failure.
+                // How much of an unfinished body arrives before the failure depends on the cuts, so do not
+                // compare it.
                 if (within) out.messages.back().body.clear();
                 return out;
             } else {
@@ -210,7 +211,7 @@ Reading read(std::string_view input, const Options& options, const std::vector<s
     return out;
 }
 
-// Returns the message as outrider would forward it.
+// Returns the message as Outrider would forward it.
 std::string write(const Message& m, const Options& options) {
     const bool request = options.side == Http1Parser::Side::kRequest;
     std::string out = request ? m.start + " HTTP/1.1\r\n" : "HTTP/1.1 " + m.start + "\r\n";
@@ -236,7 +237,7 @@ std::string write(const Message& m, const Options& options) {
 }
 
 void check_written(const Message& m, const Options& options) {
-    // A request of HTTP/1.0 without Host gets one before it is sent on.
+    // An HTTP/1.0 request without a Host header gets one before it is forwarded.
     const bool request = options.side == Http1Parser::Side::kRequest;
     const bool has_host = std::any_of(m.fields.begin(), m.fields.end(),
                                       [](const auto& f) { return field_id(f.first) == FieldId::kHost; });
@@ -266,8 +267,8 @@ bool is_limit(ParseError error) {
            error == ParseError::kFramingFlood;
 }
 
-// Input that is both malformed and beyond a limit may fail with either error. But the cuts never decide
-// whether the input fails.
+// Input that is both malformed and over a limit may fail with either error. Whether it fails must never
+// depend on the cuts.
 bool same_result(ParseError a, ParseError b) {
     if (a == b) return true;
     return a != ParseError::kNone && b != ParseError::kNone && (is_limit(a) || is_limit(b));

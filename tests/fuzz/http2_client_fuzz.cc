@@ -2,7 +2,7 @@
 // size of the pieces.
 //
 // Properties: each request ends once, and no header contains a line end. Every body has its announced length.
-// No request with a response counts as unprocessed.
+// A request that got a response never counts as unprocessed.
 #include <csignal>
 #include <deque>
 #include <filesystem>
@@ -27,7 +27,7 @@ enum class Behaviour : std::uint8_t {
     kRetireAtEnd,
 };
 
-// Each run sends one request of each kind. The order gives the stream ids, on which the corpus depends.
+// Each run sends one request of each kind. The order determines the stream IDs, on which the corpus depends.
 constexpr Behaviour kBehaviours[] = {
     Behaviour::kPlain,         Behaviour::kSendLargeBody, Behaviour::kNeverFinish, Behaviour::kPauseResponse,
     Behaviour::kAbandonAtHead, Behaviour::kAbandonAtBody, Behaviour::kRetireAtEnd};
@@ -131,7 +131,7 @@ void run(std::string_view input, std::size_t piece) {
             return;
         }
 
-        // The first piece brings the SETTINGS. The requests then need a few turns to be sent.
+        // The first piece contains the SETTINGS. The requests then need a few loop iterations to be sent.
         ++turn;
         if (turn == 1 || turn > 5) {
             const std::string_view bytes = input.substr(0, piece);

@@ -15,7 +15,7 @@
 namespace outrider {
 namespace {
 
-// Says what the handler does after the response headers. The length of the request's target chooses the
+// Selects what the handler does after the response headers. The length of the request's target chooses the
 // reaction, so the corpus depends on this order.
 enum class Reaction : std::uint8_t {
     kEcho,
@@ -134,7 +134,7 @@ class Run final : public http2::ServerHandler {
         }
         write(input_.substr(0, piece_));
         input_.remove_prefix(std::min(piece_, input_.size()));
-        piece_ += piece_ / 8;  // long inputs end soon
+        piece_ += piece_ / 8;  // keeps long inputs fast
         loop_.post([this] { send_next_piece(); });
     }
 

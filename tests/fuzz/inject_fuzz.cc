@@ -1,5 +1,5 @@
-// Takes any bytes as manifests. The result is the text with sidecars, or a position and a reason.
-// A second injection changes nothing, with the same options and without any.
+// Reads the input as manifests. The result is either the text with sidecars, or an error with a position and
+// a reason. A second injection must change nothing, whether it uses the same options or none.
 #include <cstddef>
 #include <cstdint>
 #include <string>

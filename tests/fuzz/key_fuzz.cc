@@ -1,7 +1,7 @@
-// Reads an input as the body of a request with a key. As JSON, each value that is found must be the one that
-// another parser reads. As multipart, the sections must keep every byte that is no delimiter. The
-// observer's hash must not depend on how the body is cut. The input is also read as a Forwarded header,
-// and as an X-Forwarded-Client-Cert header.
+// Reads the input as the body of a request with an idempotency key. As JSON, each value that is found must
+// match what another parser reads. As multipart, the sections must keep every byte except the delimiters. The
+// observer's hash must not depend on how the body is split. The input is also read as a Forwarded header, and
+// as an X-Forwarded-Client-Cert header.
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -27,7 +27,8 @@ void check_json(std::string_view body) {
     (void)outrider::read_body_values({body, "application/x-www-form-urlencoded"}, kPointers);
     const std::vector<BodyValue> values = outrider::read_body_values({body}, kPointers);
 
-    // The other parser refuses huge numbers and lone surrogates, and takes a zero byte for the end.
+    // The other parser rejects huge numbers and lone surrogates, and treats a zero byte as the end of the
+    // input.
     const auto other = nlohmann::json::parse(body, nullptr, /*allow_exceptions=*/false);
     if (other.is_discarded() || body.find('\0') != std::string_view::npos) return;
     for (std::size_t i = 0; i < values.size(); ++i) {

@@ -1,4 +1,4 @@
-// Takes any bytes as a response of the Kubernetes API server, and as the body of a watch.
+// Reads the input as a response of the Kubernetes API server, and as the body of a watch.
 #include <cstddef>
 #include <cstdint>
 #include <string_view>

@@ -1,7 +1,7 @@
-// Reads the input as each message of leadership: an election message, a sidecar's status, a message between a
-// wrapper and its sidecar, a record in the control plane, and a Kubernetes Lease.
+// Reads the input as each kind of leadership message: an election message, a sidecar's status, a message
+// between a wrapper and its sidecar, a record in the control plane, and a Kubernetes Lease.
 //
-// The bytes are refused, or they are a message that survives encoding and decoding.
+// The input is either rejected, or yields a message that survives encoding and decoding.
 #include <cstddef>
 #include <cstdint>
 #include <string>

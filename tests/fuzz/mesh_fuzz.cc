@@ -1,7 +1,7 @@
 // Reads the input as datagrams from attackers, and as the content of datagrams from holders of the secret.
 //
-// Properties: a datagram is accepted once, and replies are few and fit a datagram. After any input, a newly
-// started member can be reached.
+// Properties: a datagram is accepted once, and replies are few and fit in a datagram. After any input, a
+// newly started member can be reached.
 //
 // The input is a list of datagrams. Each has a byte for sender and receiver, a length byte, and that many
 // bytes. With sender 0 the bytes are the raw datagram. Otherwise they are the content after the receiver's

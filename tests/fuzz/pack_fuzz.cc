@@ -1,7 +1,8 @@
-// Reads the input as the files of an archive of idempotency keys. Each file is refused, or stays within its
-// bounds. An index that was built from any file of keys can be read, and leads to valid entries.
+// Reads the input as the files of an archive of idempotency keys. Each file is either rejected, or read
+// within its bounds. An index that was built from any file of keys must be readable, and must lead to valid
+// entries.
 //
-// The input is read as each kind of file. It gets a valid check first, which no fuzzer would find.
+// The input is read as each kind of file. It first gets a valid checksum, which a fuzzer would never find.
 #include <cstddef>
 #include <cstdint>
 #include <string>

@@ -109,7 +109,8 @@ bool has_one_safe_owner(const Readings& readings) {
     return owners.size() == 1 && !owners.contains("unsafe");
 }
 
-// The parser refuses many bytes in a target. Here each of them stands for a piece of an attack.
+// The parser rejects many bytes in a request target. This function maps each of them to a fragment of an
+// attack instead.
 std::string path_from(const std::uint8_t* data, std::size_t size) {
     constexpr std::string_view kPieces[] = {
         "/",   "//",  "admin", "open", "old", "k",     "m",     "a%20b", "..",    ".",   ";",   "\\",   "%2f",

@@ -1,10 +1,10 @@
 // Reads the input as the bytes that one node of the control plane receives from another.
 //
-// Properties: a stream of frames yields the same payloads however it is cut. A Raft frame is refused with a
+// Properties: a stream of frames yields the same payloads however it is split. A Raft frame is refused with a
 // reason, or survives encoding and decoding. The same holds for the file `peers`, which is one frame.
 //
 // If the first byte is 0, the rest is a raw stream. Otherwise the rest is payloads with two-byte lengths.
-// They get valid frames, so the fuzzer reaches the code behind the checks.
+// They are wrapped in valid frames, so that the fuzzer gets past the frame checks.
 #include <cstddef>
 #include <cstdint>
 #include <string>

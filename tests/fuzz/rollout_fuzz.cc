@@ -1,7 +1,8 @@
-// Takes any bytes as the value of each key of a service, and as the text of a version.
+// Reads the input as the value of each of a service's control-plane keys, and as the text of a config
+// version.
 //
-// A parsed value survives encoding and decoding. No value or text ends the process, and no text reveals a
-// foreign variable.
+// A parsed value must survive encoding and decoding. The input must never crash the process. Only the local
+// config file may read environment variables, so that a version's text cannot reveal them.
 #include "base/check.h"
 #include "base/ed25519.h"
 #include "base/printable.h"
@@ -42,7 +43,7 @@ void show_as_fleet(std::string_view bytes) {
     page::local_client_refusal("::1", bytes, fields);
 }
 
-// The counts come from a canary and, with other outcomes, from another sidecar.
+// Passes the counts to a Judge as a canary's, and, with different outcomes, as another sidecar's.
 void judge_with(rollout::Counts canary) {
     rollout::Counts other = canary;
     canary.canary = true;

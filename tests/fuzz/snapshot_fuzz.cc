@@ -4,7 +4,7 @@
 // same bytes, and the store survives puts, deletions and a full compaction.
 //
 // If the first byte is 0, the rest is a raw snapshot. Otherwise the rest is payloads with two-byte lengths.
-// They get valid frames, so the fuzzer reaches the code behind the checks.
+// They are wrapped in valid frames, so that the fuzzer gets past the frame checks.
 #include <cstddef>
 #include <cstdint>
 #include <string>

@@ -1,4 +1,5 @@
-// Any bytes from a store are decoded or refused, and any response survives its encoding.
+// Checks that arbitrary bytes from a store are either decoded or rejected, and that any response survives
+// encoding and decoding.
 //
 // The input is a stored response: two bytes of headers, then the body.
 #include <cstddef>

@@ -1,9 +1,9 @@
 // Reads the input as the lines of a watch's stream, which a node of the control plane sends to its client.
 //
-// Properties: the reader stays within its bound, and yields the same lines however the bytes are cut. The
+// Properties: the reader stays within its bound, and yields the same lines however the bytes are split. The
 // cursor delivers only events of the watched range, in order and once, and resumes after them.
 //
-// The first byte says where the bytes are cut.
+// The first byte says where the bytes are split.
 #include <cstddef>
 #include <cstdint>
 #include <string>

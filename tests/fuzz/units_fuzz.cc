@@ -1,6 +1,6 @@
-// Durations and sizes come from configuration files: any bytes yield a value or an error, and a printed value
-// parses back unchanged. Paths come from untrusted clients: a normalised path is stable
-// and leads nowhere else.
+// Durations and sizes come from config files: any input must yield a value or an error, and a printed value
+// must parse back unchanged. Paths come from untrusted clients: a normalized path must be stable, and must
+// not lead anywhere else.
 #include <cstddef>
 #include <cstdint>
 #include <string_view>

@@ -4,12 +4,12 @@
 //   * Nothing is read outside of the segment.
 //   * A delivered record has valid checksums (by a second implementation), and encodes to the same bytes.
 //   * Records are contiguous.
-//   * Truncated where the reader says, the segment reads clean and holds the same records.
-//   * No later segment turns damage into an end.
-//   * Skipping damage ends, delivers only valid records in order, and loses none before the damage.
+//   * After truncation at the reported offset, the segment reads cleanly and has the same records.
+//   * The existence of a later segment never makes damage look like the end of the log.
+//   * Skipping damage terminates, delivers only valid records in order, and loses none before the damage.
 //
 // In the first byte, bit 0 marks the log's last segment. Bit 1 repairs the header's checksum, and bit 2
-// repairs the records' checksums, so the fuzzer reaches the code behind them. The segment follows.
+// repairs the records' checksums, so that the fuzzer gets past them. The segment follows.
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -59,7 +59,8 @@ void repair_records(std::string& bytes) {
     const auto header = at<std::uint64_t>(bytes, 40);
     std::size_t offset = kSegmentHeaderBytes;
     for (int i = 0; i < 64 && bytes.size() - offset >= kRecordHeaderBytes; ++i) {
-        const std::size_t length = at<std::uint32_t>(bytes, offset + 4) & 0xffff;  // or none would fit
+        const std::size_t length =
+            at<std::uint32_t>(bytes, offset + 4) & 0xffff;  // keeps lengths small enough
         put<std::uint16_t>(bytes, offset + 4, static_cast<std::uint16_t>(length));
         bytes[offset + 6] = 0;
         const std::size_t total = record_bytes(length);
@@ -95,7 +96,7 @@ struct Reading {
 };
 
 Reading read(const SegmentHeader& header, const std::string& bytes, bool last) {
-    const std::unique_ptr<char[]> exact(new char[bytes.size()]);  // the sanitizer guards its ends
+    const std::unique_ptr<char[]> exact(new char[bytes.size()]);  // exact size, for the sanitizer
     std::memcpy(exact.get(), bytes.data(), bytes.size());
     SegmentReader reader(header, {exact.get(), bytes.size()}, last);
     Reading out;

@@ -79,7 +79,8 @@ def has_unnamed_boolean(braces):
 
 
 def assigns(nodes, nested=False):
-    """A plain `=` at the top of a condition declares a variable, or else the compiler warns."""
+    """Ignores a plain `=` at the top level of a condition: it either declares a variable, or the compiler
+    already warns about it."""
     for index, node in enumerate(nodes):
         if node.text in ASSIGNMENTS or (nested and node.text == "="):
             return True

@@ -1,4 +1,4 @@
-"""Shows that habits.py finds each habit, and accepts the code that only looks like it."""
+"""Tests that habits.py finds each habit, and accepts code that only resembles one."""
 import unittest
 
 import habits

@@ -1,20 +1,20 @@
 #!/usr/bin/env python3
-"""Holds the layers of ARCHITECTURE.md: reads every C++ file of the repository and names each line that breaks
-a rule.
+"""Enforces the layers of ARCHITECTURE.md. Reads every C++ file in the repository, and reports each line that
+breaks a rule.
 
     layering.py [ROOT]      exit 0: clean; 1: violations, each as file:line: rule: what
 
 Rules:
   layer   a file includes only what its layer may include (LAYERS below)
-  cycle   no layer of LAYERS may include itself by way of others
+  cycle   the layers in LAYERS must not include each other in a cycle
   pure    a file that says "This code is pure" includes only pure parts of base, and other such files
-  uv      uv_* and <uv.h> stand only under base/uv
-  nghttp2 nghttp2_* stands only under base/http2
-  ssl     SSL_* stands only under base/tls
-  clock   only base/uv reads a clock; everything else is handed the time
-  sleep   no test sleeps
+  uv      uv_* and <uv.h> appear only under base/uv
+  nghttp2 nghttp2_* appears only under base/http2
+  ssl     SSL_* appears only under base/tls
+  clock   only base/uv reads a clock; all other code gets the time as an argument
+  sleep   tests must not sleep
   columns a line has at most 110 columns, unless a long string literal is the cause
-  allow   an exception in ALLOWED that nothing needs any more
+  allow   every exception in ALLOWED must still be needed
 """
 
 import graphlib
@@ -29,7 +29,7 @@ ALL = ("*",)
 
 
 def folders(parent: str, names: str) -> Tuple[str, ...]:
-    """'.' stands for the parent itself."""
+    """Returns the paths of the named subdirectories. '.' means the parent itself."""
     return tuple(os.path.normpath(f"{parent}/{name}") for name in names.split())
 
 
@@ -47,8 +47,9 @@ CLI = folders("cli", "common check ctl demo exec top .")
 PROXY = folders("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
                 "rollout request layers server admin")
 
-# Layer -> the layers it may include besides itself. The longest prefix of a file's path decides, so that
-# base/uv/loop.cc is of base/uv, and base/units.h of base (which is pure: it knows nothing below it).
+# Maps each layer to the other layers that it may include. The longest matching prefix of a file's path
+# determines its layer: base/uv/loop.cc belongs to base/uv, and base/units.h to base (which is pure, and does
+# not depend on its subdirectories).
 LAYERS: Dict[str, Sequence[str]] = {
     "base": (), "base/json": ("base",), "base/metrics": ("base",), "base/page": ("base",),
     "base/wal": ("base",), "base/tls": ("base",), "base/uv": (*PURE_BASE, "base/tls"),
@@ -73,17 +74,17 @@ LAYERS: Dict[str, Sequence[str]] = {
     **in_order(CLI, *BASE, *CONFIG, *FILTERS, *LEADERSHIP, *NODE, *PROXY, "base/wal", "cli/demo/ledger",
                "cli/inject", *folders("control", "client proto rollout")),
     "cli/inject": ("base", "base/json", *CONFIG),
-    # The demo's application and the bench's peers are programs of their own beside the proxy.
+    # The demo's service and the benchmarks' peers are standalone programs, separate from the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }
-# The features in filters/ and proxy/ keep their pure decisions beside their shells.
+# The features in filters/ and proxy/ keep their pure code next to their I/O shells, so a comment marks it.
 PURE = re.compile(r"^// This code is pure\b", re.M)
 UV_FOLDER = "base/uv"
-UV_TESTS = "tests/base/uv"  # drives a loop to test what stands on it
+UV_TESTS = "tests/base/uv"  # these tests drive a loop
 CLOCK_FOLDERS = ("base/uv", "tests", "integration", "bench")
 SLEEPLESS_FOLDERS = ("tests",)
 
-# (file, rule) -> why this one file may break this one rule.
+# Maps (file, rule) to the reason why that file may break that rule.
 ALLOWED: Dict[Tuple[str, str], str] = {
     ("tests/sim/proxy/system.cc", "uv"): "it defines libuv's functions for the simulator",
 }
@@ -99,13 +100,13 @@ NGHTTP2 = re.compile(r"\bnghttp2_\w+", re.I)
 SSL = re.compile(r"\bSSL_\w+")
 CLOCK = re.compile(
     r"\b\w+_clock\s*::\s*now\b"
-    r"|\busing\s+\w+\s*=\s*(?:::)?(?:std\s*::\s*)?chrono\s*::\s*\w+_clock\b"  # a name to hide now() behind
+    r"|\busing\s+\w+\s*=\s*(?:::)?(?:std\s*::\s*)?chrono\s*::\s*\w+_clock\b"  # an alias could hide now()
     r"|\b(?:clock_gettime|gettimeofday|timespec_get)\s*\("
     r"|(?<![\w.>])time\s*\(\s*(?:nullptr|NULL|0|&\s*\w+)\s*\)")
 SLEEP = re.compile(
     r"\b(?:sleep_for|sleep_until)\b|(?<![\w.>])(?:sleep|usleep|nanosleep|clock_nanosleep)\s*\(")
 
-# Comments, literals, and (kept as it is) the ' between digits.
+# Matches comments, literals, and digit separators ('), which are left unchanged.
 TOKEN = re.compile(
     r"""(?P<comment>//(?:\\\n|[^\n])*|/\*.*?\*/)"""
     r"""|(?P<raw>R"(?P<tag>[^()\\\s]{0,16})\(.*?\)(?P=tag)")"""
@@ -124,7 +125,7 @@ class Violation(NamedTuple):
 
 
 def blank(text: str, literals: bool) -> str:
-    """The text with comments (and literals) as spaces; every line keeps its number."""
+    """Replaces comments, and optionally literals, with spaces. Line numbers are preserved."""
 
     def replace(match: "re.Match[str]") -> str:
         kind = match.lastgroup
@@ -140,7 +141,7 @@ def under(path: str, folder: str) -> bool:
 
 
 def layer_of(path: str) -> str:
-    """The layer whose directory holds this path, '' when the table has none."""
+    """Returns the layer whose directory contains this path, or '' if LAYERS has none."""
     return max((folder for folder in LAYERS if under(path, folder)), key=len, default="")
 
 
@@ -154,7 +155,8 @@ def sources(root: str) -> Iterator[str]:
 
 
 def included_path(root: str, file: str, name: str) -> str:
-    """Where a quoted include leads, seen from the root: beside the file first, as the compiler does."""
+    """Resolves a quoted include to a path relative to the root. Like the compiler, it first looks next to the
+    including file."""
     beside = os.path.normpath(os.path.join(os.path.dirname(file), name)).replace(os.sep, "/")
     if os.path.exists(os.path.join(root, beside)):
         return beside
@@ -167,14 +169,14 @@ def read(root: str, file: str) -> str:
 
 
 def is_pure(root: str, file: str) -> bool:
-    """A header's statement also holds for its source file."""
+    """A header's "This code is pure" comment also applies to its source file."""
     header = os.path.splitext(file)[0] + ".h"
     return any(os.path.exists(os.path.join(root, path)) and PURE.search(read(root, path))
                for path in {file, header})
 
 
 def cycle_in(layers: Dict[str, Sequence[str]]) -> List[str]:
-    """The layers of one cycle, or nothing."""
+    """Returns the layers of one cycle, or an empty list."""
     try:
         graphlib.TopologicalSorter({layer: set(may) - {layer} for layer, may in layers.items()}).prepare()
     except graphlib.CycleError as error:
@@ -240,7 +242,7 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
 
 
 def check(root: str, allowed: Dict[Tuple[str, str], str]) -> Tuple[int, List[Violation]]:
-    """How many files were read, and what is wrong with them."""
+    """Returns the number of files that were read, and their violations."""
     files = 0
     used: Set[Tuple[str, str]] = set()
     found: List[Violation] = []

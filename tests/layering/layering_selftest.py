@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Proves that layering.py sees what it must see: each test writes a small tree with one violation."""
+"""Tests that layering.py detects violations. Each test writes a small tree with one violation."""
 
 import os
 import tempfile
@@ -10,7 +10,7 @@ import layering
 
 
 def rules(files: Dict[str, str], **options) -> List[str]:
-    """file:line: rule of every violation in a tree of these files."""
+    """Returns "file:line: rule" for every violation in a tree that consists of these files."""
     with tempfile.TemporaryDirectory() as root:
         for name, text in files.items():
             path = os.path.join(root, name)

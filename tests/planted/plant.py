@@ -20,7 +20,7 @@ BUILT = COPY / "build/release"
 TABLE = "tests/planted/bugs.toml"
 BUGS = tomllib.loads((ROOT / TABLE).read_text())
 PROMISES = "docs/explanations/promises.md"
-# Each guarantee in these sections needs a bug.
+# Each guarantee in these sections needs a planted bug.
 SECTIONS = ("Idempotency keys", "Requests and restarts", "Batching", "Leader election", "TLS", "Admin API",
             "Features in real deployments")
 SEEDS_MAX = 30000
@@ -38,7 +38,7 @@ def promised_tests():
 
 
 def check_promises():
-    """Ends the program unless each guarantee has a bug, and names the tests that find its bugs."""
+    """Exits with an error unless each guarantee has a planted bug, and lists the tests that find its bugs."""
     tests = promised_tests()
     broken = {bug.get("promise") for bug in BUGS.values()}
     errors = [f"no bug breaks the promise {promise!r}" for promise in tests if promise not in broken]
@@ -51,9 +51,10 @@ def check_promises():
 
 
 def planted_files(switched_on=NO_BUG):
-    """Maps each file with a bug to its new text. Ends the program if an edit no longer fits.
+    """Maps each file with a bug to its new text. Exits with an error if an edit no longer applies.
 
-    C++ reads the switch at its start. SQL cannot, so its text has only the bug that is `switched_on`.
+    C++ code reads the switch at startup. SQL cannot do that, so its text contains only the bug that is
+    `switched_on`.
     """
     places, errors = collections.defaultdict(list), []
     for number, (name, bug) in enumerate(BUGS.items(), 1):
@@ -82,7 +83,7 @@ def planted_files(switched_on=NO_BUG):
 
 
 def make_copy(planted):
-    """Starts from an empty directory. The compiler's cache keeps the build short."""
+    """Copies the tree into an empty directory. The compiler cache keeps the build short."""
     shutil.rmtree(COPY, ignore_errors=True)
     listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
                                      cwd=ROOT, text=True)
@@ -106,7 +107,7 @@ def run(number, *command):
 
 
 def search_seeds(number, bug):
-    """Returns whether the simulator finds the bug, and a sentence about that."""
+    """Returns whether the simulator finds the bug, and a message for the report."""
     program = BUILT / "tests/sim" / bug["simulator"]
     for seeds in f"{bug['seed']}..{bug['seed']}", f"1..{SEEDS_MAX}":
         done = run(number, program, "--seeds", seeds)
@@ -122,7 +123,7 @@ def search_seeds(number, bug):
 
 
 def run_test(number, bug):
-    """Returns whether the test finds the bug, and a sentence about that."""
+    """Returns whether the test finds the bug, and a message for the report."""
     if "program" in bug:
         (program,) = BUILT.glob(f"tests/**/{bug['program']}")
         command = "scripts/lib/isolate", program, f"--gtest_filter={bug['test']}"

@@ -4,10 +4,10 @@
 
 #include <cstdlib>
 
-// A replacement ignores the indentation around it.
+// A planted replacement does not match the indentation of the surrounding code.
 #pragma GCC diagnostic ignored "-Wmisleading-indentation"
 
-// The number counts the bugs of bugs.toml from 1. With 0, no bug is switched on.
+// The position of the enabled bug in bugs.toml, counted from 1. 0 means that no bug is enabled.
 inline const int kPlantedBug = [] {
     const char* const number = std::getenv("OUTRIDER_PLANTED_BUG");
     return number != nullptr ? std::atoi(number) : 0;

@@ -1,4 +1,5 @@
-# These test our scripts, not the product, so they are in the second tier. They depend on Debian's own files and tools.
+# These tests cover the scripts and not the product, so they are in the second tier. They depend on Debian's
+# own files and tools.
 if(NOT EXISTS /usr/bin/dpkg)
   return()
 endif()

@@ -1,5 +1,6 @@
 #!/bin/sh
-# scripts/lib/apt-mirror reads both formats of apt's sources as people and images write them.
+# Tests that scripts/lib/apt-mirror reads both formats of apt's sources, as people and container images write
+# them.
 set -eu
 apt_mirror=$1
 dir=$(mktemp -d)

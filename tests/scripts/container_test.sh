@@ -1,6 +1,6 @@
 #!/bin/sh
-# What scripts/demo, scripts/test and scripts/package do on a system other than Debian, up to the engine's command
-# line. The stages `image` and `container` of .ci/release use a real engine.
+# Tests scripts/demo, scripts/test and scripts/package on a system other than Debian, up to the point where
+# they invoke the container engine. The `image` and `container` stages of .ci/release use a real engine.
 set -eu
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

@@ -27,7 +27,7 @@ release=$dir/llhttp-release-v9.2.1
 mkdir -p "$release/src" "$release/include"
 touch "$release/LICENSE-MIT"
 printf '#define LLHTTP_VERSION_MAJOR 9\n#define LLHTTP_VERSION_MINOR 2\n' >"$release/include/llhttp.h"
-# These files fail with -Werror, and in a unity build.
+# These files fail to compile with -Werror, and in a unity build.
 for name in api http llhttp; do
     echo "static int unused = 1; int $name(void) { return 1; }" >"$release/src/$name.c"
 done
@@ -58,7 +58,7 @@ export PKG_CONFIG="$dir/pkg-config" OUTRIDER_OS_RELEASE="$dir/os-release"
 unset OUTRIDER_LLHTTP_SOURCE
 
 configure() { cmake -B build/small; }
-# Two builds may fall within one second, so no step may compare the times of files.
+# Two builds may run within the same second, so no step may rely on file timestamps.
 install_and_run() {
     rm -rf installed
     configure && cmake --build build/small --clean-first && cmake --install build/small --prefix installed &&

@@ -1,5 +1,5 @@
 #!/bin/sh
-# scripts/setup says what is wrong before it touches anything.
+# Tests that scripts/setup reports problems before it changes anything.
 set -eu
 setup=$1
 dir=$(mktemp -d)
@@ -37,7 +37,8 @@ expect "the oldest Ubuntu" 0 "^ubuntu$" on_ubuntu 24.04 supported
 expect "a later Ubuntu" 0 "^ubuntu$" on_ubuntu 25.10 supported
 expect "Ubuntu has only the first tier" 1 "'ci' needs Debian's packages" on_ubuntu 24.04 ci
 
-# Neither root nor sudo, something missing: a PATH with only what the script asks before that point.
+# A package is missing, and the user has neither root nor sudo. PATH contains only the tools that the script
+# needs up to that point.
 mkdir "$dir/bin"
 for tool in dirname sed head grep cat rm mktemp dpkg dpkg-query apt-get; do
     ln -s "$(command -v "$tool")" "$dir/bin/$tool"

@@ -1,4 +1,5 @@
-# Whole clusters on virtual time. The first tier runs a few seeds of Raft, the store and the request path.
+# Simulators that run whole clusters on virtual time. The first tier runs a few seeds of Raft, the store and
+# the request path.
 
 # sim_library(NAME SOURCE…)
 function(sim_library name)
@@ -52,8 +53,8 @@ if(OUTRIDER_SANITIZE)
   return()
 endif()
 
-# sim_seeds(NAME SOME ALL): the second tier runs the seeds up to SOME, and the night runs the rest up to ALL.
-# scripts/soak sim runs other seeds.
+# sim_seeds(NAME SOME ALL): the second tier runs the seeds up to SOME, and the nightly tier runs the rest up
+# to ALL. scripts/soak sim runs other seeds.
 function(sim_seeds name some all)
   math(EXPR next "${some} + 1")
   outrider_add_test(${name}_seeds second release COMMAND ${name} --seeds 1..${some})

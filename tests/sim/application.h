@@ -38,19 +38,19 @@ class Application {
     // in the order of the log.
     virtual void committed(const raft::Entry& entry) = 0;
 
-    // Runs after each turn of a node's loop.
+    // Runs after each iteration of a node's loop.
     virtual void settled(std::uint32_t node) = 0;
 
-    // Returns a command without an effect, with which the cluster lengthens a log.
+    // Returns a no-op command, which the cluster uses to lengthen a log.
     virtual store::Command noop_command() const = 0;
 
-    // Says that all faults have ended. The Application begins no new work from now on.
+    // Called when all faults have ended. The Application must not start new work afterward.
     virtual void healed() = 0;
 
-    // Returns whether all work has ended. After healed(), that ends the simulation.
+    // Returns whether all work has finished. The simulation ends once this is true after healed().
     virtual bool idle() const = 0;
 
-    // Describes the unfinished work, for the message when the Application never becomes idle.
+    // Describes the unfinished work, for the failure message if the Application never becomes idle.
     virtual std::string waiting_for() const = 0;
 
     // Returns the first violated invariant as a sentence, if any.

@@ -51,16 +51,16 @@ class Caller {
 
     virtual void on_reply(const Request& request, const Reply& reply) = 0;
 
-    // Says that the given node has crashed.
+    // Called when the given node has crashed.
     virtual void crashed(std::uint32_t) {}
 
     // Returns the only node to which this caller sends requests, or 0 if it uses any node.
     virtual std::uint32_t home() const { return 0; }
 
-    // Says that all faults have ended.
+    // Called when all faults have ended.
     virtual void healed() {}
 
-    // Returns whether the caller awaits nothing, apart from a request in flight.
+    // Returns whether the caller has no pending work, apart from a request in flight.
     virtual bool idle() const { return true; }
 };
 

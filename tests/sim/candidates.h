@@ -1,12 +1,12 @@
 // Simulates a group of members that elect a leader, on virtual time. One seed decides every choice. The
 // subclasses in sim_paxos, sim_leader_keys and sim_leader_lease supply the network.
 //
-// Processes restart, pause, drain, transfer leadership, and have unhealthy services. Clocks differ by 5 % in
-// speed and 30 s in time. The shortest lease is 1 s. A disk write and three round trips take up to 60 % of
-// the lease.
+// Processes restart, pause, drain, transfer leadership, and have unhealthy services. Clocks differ by 5% in
+// speed and 30 s in time. The shortest lease is 1 s. A disk write and three round trips take up to 60% of the
+// lease.
 //
-// A member's *gate* is open while that member may serve writes as the leader. Every seed checks that no two
-// gates are open at one time, and that each leader's token is higher than all earlier ones.
+// A member's *gate* is open while that member may serve writes as the leader. Every seed checks that at most
+// one gate is open at any time, and that each leader's token is higher than all earlier ones.
 #pragma once
 
 #include <algorithm>
@@ -33,14 +33,14 @@ using leadership::Token;
 enum class GroupFault : std::uint8_t {
     kCrashAll,
 
-    // A subclass carries these out. The "server" is the control plane, or the API server of Kubernetes.
+    // A subclass carries out these faults. The "server" is the control plane or the Kubernetes API server.
     kCutLink,
     kServerOutage,
     kTamperWithServer,
     kSeekSuccessor,
     kHealLinks,
 
-    // These need a process that runs.
+    // These faults require a running process.
     kCrash,
     kPause,
     kRequestTransfer,
@@ -65,8 +65,8 @@ class Candidates {
     static constexpr std::size_t kNoMember = SIZE_MAX;
     static constexpr Duration kWriteEvery = 250ms;
 
-    // Says how a member is connected once the random faults have ended. kPartial cuts it from
-    // one other member.
+    // How a member is connected once the random faults have ended. kPartial disconnects it from one other
+    // member.
     enum class Link : std::uint8_t { kSound, kDown, kOnlySends, kOnlyReceives, kPartial };
 
     struct Event {
@@ -109,16 +109,16 @@ class Candidates {
         // The true time at which the member's gate closes.
         Instant open_until{};
 
-        // The token of the member's latest lead.
+        // The token of the member's latest leadership.
         Token token = 0;
 
-        // True while the end of a handover's requests in flight is scheduled.
+        // True while an event is scheduled that ends the in-flight requests of a handover.
         bool quiesce_scheduled = false;
 
         // The position that the member's service has reached.
         leadership::Position applied;
 
-        // True while the service replicates nothing.
+        // True while the service's replication is stalled.
         bool lags = false;
 
         Link link = Link::kSound;
@@ -161,18 +161,20 @@ class Candidates {
     // Sends the process's pending messages, with the extra delay `late`.
     virtual void send_pending(std::size_t who, Duration late) = 0;
 
-    // Lists the faults that inject_network_fault() handles. The faults of processes weigh 11 together.
+    // Lists the faults that inject_network_fault() handles. For comparison, the weights of the process faults
+    // add up to 11.
     virtual GroupFaults network_faults() const = 0;
     virtual void inject_network_fault(std::size_t who, std::size_t other, GroupFault fault) = 0;
     virtual void heal_network() = 0;
 
-    // Returns how long a status takes to the other member, or nothing if it is lost.
+    // Returns how long a status takes to reach the other member, or nothing if it is lost.
     virtual std::optional<Duration> status_delay(std::size_t from, std::size_t to) = 0;
 
-    // Bounds the time from a vacancy until all members know the next leader, if no message is lost.
+    // Returns the longest time from the loss of a leader until all members know the next one, if no message
+    // is lost.
     virtual Duration election_max() const = 0;
 
-    // False while the process may not campaign after its start.
+    // Returns false while a newly started process is not yet allowed to campaign.
     virtual bool joined(const Member& member) const = 0;
 
     // True if the member leads with a token that may be too low.
@@ -282,11 +284,11 @@ class Candidates {
 
     std::uint64_t loss_percent_ = 0;
 
-    // If true, the members or the control plane lose tokens, and most clocks are right. Otherwise all clocks
-    // are wrong, and services invent tokens.
+    // If true, the members or the control plane lose tokens, and most clocks are correct. Otherwise all
+    // clocks are wrong, and services make up tokens.
     bool loses_tokens_ = false;
 
-    // Leads with a token up to excused_ are not checked before excused_until_, because an operator has
+    // Leaders with a token up to excused_ are not checked before excused_until_, because an operator has
     // deleted their key.
     Token excused_ = 0;
     Instant excused_until_{};
@@ -357,7 +359,8 @@ class Candidates {
         }
     }
 
-    // The leader takes a write, and the others poll its position. A replica copies the newest write of all.
+    // The leader accepts a write, and the others poll its position. A replica copies the newest write that
+    // any member has.
     void replicate() {
         push({now_ + kWriteEvery, kNoMember, [this] { replicate(); }});
         const auto runs = [this](const Member& member) {
@@ -383,7 +386,7 @@ class Candidates {
         }
     }
 
-    // Ends the requests in flight of a leader that hands over, or reports that they are stuck.
+    // Ends the in-flight requests of a leader that is handing over, or reports that they are stuck.
     void quiesce(std::size_t who) {
         Member& member = members_[who];
         member.quiesce_scheduled = false;
@@ -563,7 +566,7 @@ class Candidates {
     Token highest_ = 0;
     leadership::Position newest_;  // the last acknowledged write
 
-    // True while only transfers move leadership, so that each new leader must have the last write.
+    // True while leadership changes only through transfers, so that each new leader must have the last write.
     bool keeps_writes_ = false;
 
     // After a leader that doubted its token has stepped down, its successor must lead by this time.

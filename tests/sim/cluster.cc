@@ -12,12 +12,12 @@ namespace outrider::sim {
 using namespace std::chrono_literals;
 namespace {
 
-// Limits all nodes of a run, including those that have left.
+// The maximum number of nodes in a run, including those that have left.
 constexpr std::uint32_t kNodesMax = 12;
 constexpr Duration kStart = 1s;
 // After the faults, elections and the clients' retries get this much time.
 constexpr Duration kProgressTimeout = 30s;
-// This is a hundred times what a seed needs. Only messages that multiply reach it.
+// This is a hundred times what a seed needs. Only a message storm reaches it.
 constexpr std::uint64_t kEventsMax = 1'000'000;
 
 bool later(Instant a, std::uint64_t a_order, Instant b, std::uint64_t b_order) {
@@ -282,7 +282,8 @@ void Cluster::deliver(const Event& event) {
     settle(event.who);
 }
 
-// The node's connection to the peer was closed, by the other end or on the way. It is reopened at once.
+// Reports that the node's connection to the peer was closed, by the peer or by the network. It is reopened
+// immediately.
 void Cluster::notify_closed(std::uint32_t node, std::uint32_t peer) {
     if (const auto at = arrival(peer, node)) push(*at, Kind::kClosed, node, peer, nodes_[node].epoch);
 }
@@ -357,7 +358,8 @@ void Cluster::note(std::uint32_t node, const std::string& what) {
 void Cluster::send(std::uint32_t from, std::uint32_t to, node::proto::Frame frame) {
     if (frame.has_raft()) invariants_.sent(message_of(from, to, frame));
     ++summary_.messages;
-    // Raft tolerates duplicates. The other frames rely on TCP, which repeats nothing.
+    // Only Raft frames are duplicated, because Raft tolerates that. The other frames rely on TCP, which never
+    // delivers duplicates.
     const bool twice =
         frame.has_raft() && injects_faults_ && profile_.duplicate > 0 && random_.unit() < profile_.duplicate;
     for (int copy = 0; copy < (twice ? 2 : 1); ++copy) {

@@ -61,7 +61,7 @@ class Cluster {
     bool responsive(std::uint32_t node) const { return up(node) && !paused(node); }
     Instant paused_until(std::uint32_t node) const { return nodes_[node].paused_until; }
 
-    // Increases with every crash, which voids everything in flight for the node.
+    // Increases with every crash, which invalidates everything in flight for the node.
     std::uint32_t epoch(std::uint32_t node) const { return nodes_[node].epoch; }
 
     // Returns a random node that is up, or node 1 if all are down.
@@ -73,7 +73,7 @@ class Cluster {
     // Runs `event` as one turn of a node that is up. Do not call this from within another turn.
     void run(std::uint32_t node, const std::function<void(node::Node&)>& event);
 
-    // Proposes a command for which no client waits.
+    // Proposes a command that no client is waiting for.
     void propose(std::uint32_t node, store::Command command);
 
     // These two convert from true time to the node's own clock, and back.
@@ -144,7 +144,7 @@ class Cluster {
         // True once the node was removed from the cluster. It never starts again.
         bool removed = false;
 
-        // Increases with every crash, which voids everything in flight for the node.
+        // Increases with every crash, which invalidates everything in flight for the node.
         std::uint32_t epoch = 0;
         std::uint64_t starts = 0;
         double rate = 1;
@@ -155,7 +155,7 @@ class Cluster {
         // clients' sockets first.
         Instant peers_wait_until{};
 
-        // No sync of the disk ends before this time.
+        // The disk's syncs do not finish before this time.
         Instant stalled_until{};
 
         // The time of the next kWake event.

@@ -86,7 +86,8 @@ std::vector<std::uint32_t> Cluster::running() const {
 }
 
 std::uint32_t Cluster::some_node() {
-    // Operators do not leave clients with the addresses of nodes that were removed.
+    // After the faults, choose only current members, as operators would remove old addresses from their
+    // clients.
     const auto now_leading = injects_faults_ ? std::nullopt : some_leader();
     if (now_leading) {
         const auto& members = core(*now_leading).log().configuration()->members;
@@ -97,7 +98,7 @@ std::uint32_t Cluster::some_node() {
     return running_now.empty() ? 1 : running_now[random_.below(running_now.size())];
 }
 
-// Returns one of the nodes that believe that they lead.
+// Returns one of the nodes that consider themselves the leader.
 std::optional<std::uint32_t> Cluster::some_leader() {
     std::vector<std::uint32_t> leaders;
     for (const std::uint32_t id : running()) {
@@ -162,7 +163,7 @@ void Cluster::pause() {
 }
 
 // Stalls a disk, as if other programs had filled its queue. Nodes on shared storage stall together, so their
-// leader stays, and collects entries that it cannot apply.
+// leader stays in place and accumulates entries that it cannot apply.
 void Cluster::stall() {
     const Instant until = now_ + between(100ms, 5s);
     for (const std::uint32_t id : random_.below(3) == 0 ? running() : std::vector{victim()}) {
@@ -171,13 +172,14 @@ void Cluster::stall() {
     }
 }
 
-// Runs until another node has applied an entry as the leader. No other fault may help that node.
+// Hangs the leader's disk, and runs until another node has applied an entry as the leader. The takeover must
+// not depend on any other fault.
 void Cluster::hang_leaders_disk() {
     const auto sick = some_leader();
     if (!sick) return;
     const raft::Term term = core(*sick).term();
 
-    // Two voters need both disks. A removal that still waits may leave two voters later.
+    // With two voters, both disks are needed. A pending removal may reduce the cluster to two voters later.
     const auto is_needed = [&] { return up(*sick) && core(*sick).log().configuration()->voters() < 3; };
     if (is_needed()) return;
 
@@ -228,8 +230,8 @@ void Cluster::transfer() {
     run(*leader, [](node::Node& node) { node.hand_over([] {}); });
 }
 
-// Proposes no-op commands without a client. They lengthen a log even where no majority follows, but not
-// beyond what slow disks can absorb after healing.
+// Proposes no-op commands without a client. They lengthen the leader's log even if it cannot reach a
+// majority, but only by as much as slow disks can absorb after healing.
 void Cluster::burst() {
     const auto leader = some_leader();
     if (!leader || nodes_[*leader].paused_until > now_) return;
@@ -254,7 +256,7 @@ void Cluster::change_membership() {
         const auto id = static_cast<std::uint32_t>(fresh - nodes_.begin());
         fresh->disk = std::make_unique<raft::Disk>(std::make_shared<const raft::Configuration>());
         start(id);
-        // Half of the learners are promoted automatically, which the "+" asks for.
+        // "+" requests automatic promotion, which half of the learners get.
         change = {Change::kAddLearner, {id}, random_.below(2) == 0 ? "+" : ""};
     } else {
         change = {Change::kRemove, members->members[random_.below(members->members.size())].id, ""};

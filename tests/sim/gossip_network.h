@@ -29,7 +29,7 @@ class GossipNetwork {
         // True if the whole machine is gone, so that it does not even refuse connections.
         bool lost = false;
 
-        // Says on which side of a partition the machine is.
+        // The side of the partition that the machine is on.
         bool side = false;
 
         Instant paused_until{};
@@ -39,7 +39,7 @@ class GossipNetwork {
     // Lets a subclass see the effects of each input to a machine's process.
     virtual void on_effects(std::size_t, const swim::Effects&) {}
 
-    // Checks that no member declares a running member on its own side dead.
+    // Checks that a running member is never declared dead by a member on its own side of a partition.
     void check_note(std::size_t who, const swim::Effects::Note& note) {
         const swim::Member& member = note.member;
         if (trace_)
@@ -108,7 +108,7 @@ class GossipNetwork {
     }
 
     // Schedules an input for the process `id`. With an empty id, any process of the machine gets the input.
-    // After a pause, the waiting inputs come in any order.
+    // After a pause, the queued inputs arrive in random order.
     void give_input(Instant at, std::size_t who, swim::Id id, std::function<void(Swim&)> what) {
         events_.emplace(at, [this, who, id, input = std::move(what)] {
             Machine& machine = machines_[who];
@@ -210,7 +210,7 @@ class GossipNetwork {
     std::set<std::pair<std::size_t, std::size_t>> cuts_;  // from, to
     double loss_ = 0;
 
-    // If true, datagrams may be late or duplicated, and a false death is no violation.
+    // If true, datagrams may be late or duplicated, and wrongly declaring a member dead is not a violation.
     bool chaotic_ = false;
 
     std::uint64_t bytes_ = 0;

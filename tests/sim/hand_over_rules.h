@@ -28,8 +28,8 @@ struct HandOverRules {
     }
 
     // Returns the statuses to send. Call this after each input, and at wake_at(). `joined` is false while the
-    // process may not campaign yet. `applied` is the service's position, which a health check returns at
-    // once.
+    // process may not campaign yet. `applied` is the service's position, which a health check returns
+    // immediately.
     std::vector<leadership::StatusExchange::Outgoing> step(leadership::Candidacy& process, bool joined,
                                                            leadership::Position applied, Instant now) {
         joined_ = joined;

@@ -157,7 +157,8 @@ void KeySpace::ask(std::uint32_t id) {
     if (const std::uint32_t home = callers_[id]->home(); home != 0) call.node = home;
     if (call.node == 0) call.node = cluster_->some_node();
     const Duration t = profile().options.election_timeout;
-    // The timeout grows with each attempt, because every retried write is one more entry for a slow cluster.
+    // The timeout grows with each attempt, because every retried write adds an entry to an already slow
+    // cluster.
     const Duration timeout_max =
         callers_[id]->home() != 0
             ? 2s
@@ -263,7 +264,7 @@ void KeySpace::reply(std::uint32_t id, Reply out) {
     out.asked = call.asked;
     cancel_call(id);
     ++operations_;
-    // The next request mostly goes to the same node.
+    // The next request usually goes to the same node.
     if (one_in(4)) call.node = 0;
     // The request is moved out, because the caller may send its next one at once.
     const Request request = std::move(call.request);
@@ -301,7 +302,8 @@ void KeySpace::settled(std::uint32_t node) {
     history_.compare(node, store);
 }
 
-// While a holder relies on its guarded key, at any true time, only that holder changes or deletes it.
+// Checks that only the holder changes or deletes its guarded key for as long as it relies on that key, in
+// true time.
 void KeySpace::check_holders() {
     const auto& changes = history_.changes();
     for (; changes_checked_ < changes.size(); ++changes_checked_) {

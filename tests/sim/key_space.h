@@ -63,7 +63,7 @@ class KeySpace : public Application {
                                               store::WatchRequest request);
     void close_stream(std::uint32_t node, store::WatchId id);
 
-    // Says that a slow watcher accepts batches again.
+    // Reports that a slow watcher accepts batches again.
     void resume_stream(std::uint32_t node, store::WatchId id);
 
     void ask_progress(std::uint32_t node, store::WatchId id);
@@ -76,7 +76,7 @@ class KeySpace : public Application {
         Request request;
         std::uint64_t attempt = 0;  // unique among all callers
 
-        // The present attempt, and the node at which it waits.
+        // The current attempt, and the node at which it waits.
         std::unique_ptr<Attempt> waiting;
         std::uint32_t node = 0;
 

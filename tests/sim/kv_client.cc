@@ -152,7 +152,7 @@ store::TxnRequest KvClient::draw_batch() {
 store::CompactRequest KvClient::draw_compaction() {
     const std::int64_t known = space_.history().latest_seen_revision().value;
     const std::int64_t low = space_.history().compacted().value;
-    // Most compactions come close to the newest revision, where they can overtake a watcher.
+    // Most compactions are close to the newest revision, where they can overtake a watcher.
     const auto back = static_cast<std::int64_t>(space_.random().below(space_.one_in(2) ? 3 : 30));
     return {{std::clamp(known - back, std::min(low + 1, known), known)}};
 }

@@ -34,7 +34,7 @@ class KvClient : public Caller {
     std::uint32_t id_ = 0;
     std::uint64_t values_ = 0;
 
-    // History::latest_seen_revision() at the start of the present request.
+    // History::latest_seen_revision() at the start of the current request.
     store::Revision floor_;
 };
 

@@ -151,17 +151,17 @@ void LeaseClient::on_reply(const Request& request, const Reply& reply) {
     if (lease_.value == 0) {
         wake_between(10ms, 300ms);
     } else if (silence <= Duration{}) {
-        // A holder with a home may renew just before its lease ends.
+        // A holder that uses only one node (its home) may renew just before its lease ends.
         wake_between(10ms, home_ != 0 ? 1900ms : 700ms);
     } else if (done == Operation::kKeepingAlive) {
         wake_between(silence, 1900ms);
     } else {
-        // The holder takes the key as soon as it can, and is silent only after a renewal.
+        // The holder acquires the key as soon as it can, and goes silent only after a renewal.
         wake_between(10ms, 300ms);
     }
 }
 
-// A lease must last its time even if it has no key yet.
+// A lease must last for its full TTL, even if it has no key yet.
 void LeaseClient::lost() {
     if (valid_until_ > space_.now()) space_.history().violate("the lease of " + name() + " has ended early");
     drop();
@@ -169,7 +169,8 @@ void LeaseClient::lost() {
 
 void LeaseClient::granted(const Reply& reply) {
     const auto* granted = std::get_if<store::LeaseGrantResponse>(&reply.response.body);
-    // The client's previous lease still exists. The client waits for its end, or sometimes takes it up again.
+    // The client's previous lease still exists. The client waits for it to expire, or sometimes resumes using
+    // it.
     if (reply.status == store::Status::kLeaseExists && space_.one_in(3))
         lease_ = {static_cast<std::int64_t>(id_) + 1};
     if (reply.status != store::Status::kOk || granted == nullptr) return;

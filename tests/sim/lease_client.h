@@ -59,7 +59,7 @@ class LeaseClient : public Caller {
 
     std::uint32_t home_ = 0;
 
-    // True if the client chooses the id of its leases, and always the same one.
+    // True if the client chooses its own lease ID, which is then always the same.
     bool own_id_ = false;
 
     Operation operation_ = Operation::kNothing;
@@ -69,7 +69,7 @@ class LeaseClient : public Caller {
     // True once the client has put the key under lease_.
     bool owns_ = false;
 
-    // History::latest_seen_revision() at the start of the present request.
+    // History::latest_seen_revision() at the start of the current request.
     store::Revision floor_;
 };
 

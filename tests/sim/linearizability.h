@@ -11,7 +11,7 @@ namespace outrider::sim {
 void check_read(KeySpace& space, const Request& request, const Reply& reply, store::Revision floor);
 
 // Checks the reply to a put, a deletion, a transaction or a compaction. A write whose session was forgotten
-// may have taken effect or not, so it always passes.
+// may or may not have taken effect, so it always passes.
 void check_write(KeySpace& space, const Request& request, const Reply& reply, store::Revision floor);
 
 }  // namespace outrider::sim

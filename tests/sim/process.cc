@@ -80,7 +80,7 @@ class Process::Storage final : public node::NodeStorage {
         return true;
     }
 
-    // The snapshot is serialised later, in saved(). The store keeps changing until then.
+    // The snapshot is serialized later, in saved(). The store keeps changing until then.
     void save(store::Store& store, raft::SnapshotMeta meta) override {
         writer_ = std::make_unique<store::SnapshotWriter>(store);
         meta_ = std::move(meta);
@@ -106,7 +106,8 @@ class Process::Storage final : public node::NodeStorage {
     void synced(raft::WriteId last) {
         disk_.sync(last);
         if (installing_ && installing_->write <= last) {
-            // Of several snapshots in one sync only the last counts, and none that came after it.
+            // If one sync covers several snapshots, only the last one is installed. Snapshots written after
+            // this sync do not count.
             const raft::SnapshotMeta meta = installing_->meta;
             installing_.reset();
             handler_->on_installed(meta, read_snapshot());

@@ -44,7 +44,7 @@ class Process final : private node::NodeLoop {
     // Returns when to call wake(), on the node's clock, or nothing if no timer is set.
     std::optional<Instant> next_wakeup();
 
-    // Proposes a command for which no client waits.
+    // Proposes a command that no client is waiting for.
     void propose(store::Command command);
     void change_members(raft::ChangeMembership change);
 

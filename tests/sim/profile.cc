@@ -15,7 +15,8 @@ bool one_in(Random& random, std::uint64_t n) {
     return random.below(n) == 0;
 }
 
-// The seeds of the planted bugs depend on the position of each draw, so an unused draw keeps its place.
+// The seeds of the planted bugs depend on the order of the random draws, so a draw that is no longer used
+// must stay in place.
 void skip_draw(Random& random) {
     random.next();
 }
@@ -46,7 +47,7 @@ void draw_world(Profile& profile, Random& random) {
     if (one_in(random, 2)) profile.duplicate = 0.1 * random.unit();
     profile.sync_min = between(random, 50us, 1ms);
     profile.sync_max = profile.sync_min + between(random, 100us, one_in(random, 3) ? 50ms : 3ms);
-    // Every vote comes late.
+    // With such slow disks, every vote arrives late.
     if (one_in(random, 20)) profile.sync_max = 3 * profile.options.election_timeout;
     if (one_in(random, 4)) profile.sync_error = 0.002 * random.unit();
     profile.clients = 1 + random.below(5);
@@ -54,8 +55,8 @@ void draw_world(Profile& profile, Random& random) {
     profile.read_percent = 20 + random.below(60);
 }
 
-// The shortest lease lasts two seconds: fewer requests over a longer time, pauses that leases do not survive,
-// and in half of the seeds little else.
+// Tunes the profile for lease holders. The shortest lease lasts two seconds, so this profile has fewer
+// requests, a longer run, and pauses that outlast a lease. In half of the seeds it has few other faults.
 void focus_on_holders(Profile& profile, Random& random) {
     profile.holders = 2 + random.below(2);
     profile.clients = random.below(2);
@@ -115,7 +116,7 @@ Profile Profile::drawn(Random& random) {
     profile.duration = 4s;
     profile.fault_interval = between(random, 20ms, 400ms);
     profile.pause_max = 3 * profile.options.election_timeout;
-    // Each seed leaves out about half of the kinds of fault, so that they do not hide each other.
+    // Each seed omits about half of the fault types, so that they do not mask each other.
     const auto weight = [&random](std::uint64_t weight_max) {
         return one_in(random, 2) ? 0 : 1 + random.below(weight_max);
     };
@@ -167,7 +168,7 @@ Profile Profile::calm() {
     profile.clients = 2;
     profile.think_max = 200ms;
     profile.fault_interval = 10s;
-    // Some kind of fault must have a weight, and healing an intact network does nothing.
+    // At least one fault type must have a weight, and healing an intact network does nothing.
     profile.heal = 1;
     profile.snapshot_entries = 1000;
     profile.watchers = 2;

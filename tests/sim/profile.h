@@ -18,7 +18,7 @@ struct Profile {
     // Faults are injected for this long. Then everything heals, and all unfinished work must complete.
     Duration duration{};
 
-    // The rate of each clock differs from the true rate by at most this share.
+    // The rate of each clock differs from the true rate by at most this fraction.
     double clock_rate_error = 0;
 
     Duration delay_min{}, delay_max{};
@@ -58,7 +58,7 @@ struct Profile {
 
     std::uint64_t value_bytes = 0;
 
-    // This many of a thousand writes are compactions.
+    // The number of compactions per thousand writes.
     std::uint64_t compact_per_mille = 0;
 
     // The probability that a reply or a watch's batch is lost with its connection.

@@ -1,12 +1,12 @@
 // Checks that a group of candidates (candidates.h) makes progress once the random faults have ended:
-//   * While a majority is connected, all its members know one leader within a bounded time, and that leader
-//     stays. Each other member is down, only sends, only receives, or is cut off from one member. A member
-//     that is cut off from the leader need not know it.
+//   * While a majority is connected, all its members agree on one leader within a bounded time, and that
+//     leader stays. Each of the other members is down, can only send, can only receive, or is cut off from
+//     one member. A member that is cut off from the leader does not have to know it.
 //   * The same holds once all members are back, and after an outage of the network or the control plane.
 //   * Without faults, every voter accepts the leader's renewals.
-//   * A transfer ends at the member that it names. A failed member leads only if all members are failed.
-//   * Where services report positions, a transfer loses no write.
-//   * A leader follows within a few round trips after a release, and after a dead leader's lease.
+//   * A transfer makes its target the leader. A failed member leads only if all members have failed.
+//   * If services report positions, a transfer does not lose any write.
+//   * A new leader follows within a few round trips of a release, or of a dead leader's lease expiry.
 #pragma once
 
 #include "tests/base/draw.h"
@@ -46,7 +46,7 @@ class Progress : public Candidates<Process> {
         Base::summary_;
     using typename Base::Link, typename Base::Member;
 
-    // Bounds the time from a leader's last renewal until the others may take its place.
+    // Returns the longest time from a leader's last renewal until the others may take its place.
     virtual Duration expiry_max() const = 0;
 
     // Begins an outage of the network or the server that lasts for `time`. Returns how much longer than an
@@ -56,11 +56,12 @@ class Progress : public Candidates<Process> {
     // False if an election takes longer than the others wait for a named successor.
     virtual bool successor_is_in_time() const { return true; }
 
-    // Checks that a calm group's leader would outlast the loss of any other member.
+    // Checks that, without faults, the leader would survive the loss of any other member.
     virtual void check_redundancy() {}
 
   private:
-    // Leaves a majority connected. Some of its members may be unhealthy, so the others have to win.
+    // Leaves a majority connected. Some of its members may be unhealthy, in which case one of the others has
+    // to win.
     void check_majority() {
         std::vector<Link> links(members_.size(), Link::kSound);
         for (std::size_t i = 0; i < members_.size() / 2; ++i)
@@ -91,13 +92,14 @@ class Progress : public Candidates<Process> {
     void check_outage() {
         const Duration time = between(lease_, 2 * lease_) + lease_;
 
-        // Members with positions first need each other's statuses, which come four times in a lease.
+        // Members with positions first need each other's statuses, which are sent four times per lease.
         const Duration recovery = interrupt(time) + (has_positions_ ? lease_ / 4 : 0s);
         await_leader("after an outage, the group", time + recovery + election_max());
         await_leader("after an outage, the group", lease_);
     }
 
-    // Any member transfers leadership to a named one. Then failed members step down, unless all are failed.
+    // A random member requests a transfer to a named member. Then failed members must step down, unless all
+    // members have failed.
     void check_transfers() {
         const Duration hand_over_max = 1s + 10 * (delay_ + disk_) + election_max();
         const std::size_t to = random_.below(members_.size()), requester = random_.below(members_.size());
@@ -123,7 +125,7 @@ class Progress : public Candidates<Process> {
         run_until(now_ + lease_);
     }
 
-    // A transfer is refused while all replicas lag. Then the one that catches up wins.
+    // A transfer must be rejected while all replicas lag. Afterward, the replica that catches up must win.
     void check_stale_replicas() {
         const std::size_t first = leader_or_any(), current = (first + 1) % members_.size();
         for (const bool one_catches_up : {false, true}) {
@@ -172,8 +174,8 @@ class Progress : public Candidates<Process> {
         if (agreed_token() == 0) await_leader("after its leader's death, the group", 0s);
     }
 
-    // A round that began during the faults may have to time out first. So may a transfer, or the wait
-    // for its target.
+    // A round that began during the faults may have to time out first. The same applies to a transfer, and to
+    // the wait for its target.
     Duration recovery_max() const {
         return expiry_max() + 2 * election_max() + 400ms + (has_statuses_ ? 3s + election_max() : 0s);
     }
@@ -189,7 +191,7 @@ class Progress : public Candidates<Process> {
         if (agreed_token() == 0) fail(who + " does not know one leader in time");
     }
 
-    // One lost message in each lease must not cost the leader its leadership.
+    // Losing one message per lease must not cost the leader its leadership.
     void expect_same_leader(const std::string& who) {
         const Token token = agreed_token();
         const Instant began = now_;

@@ -3,7 +3,7 @@
 //   --seeds A..B     simulates each seed, and stops at the first one that violates an invariant
 //   --seed N         simulates one seed
 //   --trace          prints every event
-//   --seconds S      begins no further seed after that time
+//   --seconds S      does not start another seed after that time
 //   --keep-going     prints every failing seed instead of stopping at the first
 //   --calm           injects no faults, to measure the simulator's speed
 //   --twice          runs each seed twice, and fails if the two runs differ

@@ -1,16 +1,16 @@
-// The election by keys in the control plane (control/leadership/key_election.h): see candidates.h and
-// progress.h for the guarantees, and runner.h for the arguments.
+// Simulates the election through keys in the control plane (control/leadership/key_election.h). See
+// candidates.h and progress.h for the guarantees, and runner.h for the arguments.
 //
-// The control plane is one store with leases and a clock of its own. Requests and responses are lost or late,
-// also by more than a lease. So a request may take effect long after its sender has timed out. Watch events
-// may never come.
+// The control plane is a single store with leases and its own clock. Requests and responses can be lost, or
+// delayed by more than a lease, so a request may take effect long after its sender has timed out. Watch
+// events may never arrive.
 //
-// The control plane may be away as a whole, and then gives leases their time back or not. It may end a lease
-// late. It rounds a lease up to whole seconds, and to at least two. Its writes wait for its disk.
-// It may confirm the renewal of a lease that is gone, as etcd before 3.5.23.
+// The whole control plane may be unavailable for a while, and may or may not extend the leases afterward. It
+// may expire a lease late. It rounds a lease up to whole seconds, and to at least two. Its writes wait for
+// its disk. It may confirm the renewal of a lease that no longer exists, as etcd did before 3.5.23.
 //
-// An operator may delete `leader`, or restore a backup without `token`. Then two gates may be open for up to
-// a lease: only tokens protect, and they still rise.
+// An operator may delete `leader`, or restore a backup without `token`. Two gates may then be open for up to
+// one lease. Only the fencing tokens protect the data during that time, and they must still increase.
 #include <map>
 #include <set>
 
@@ -152,7 +152,7 @@ class Claimants final : public Progress<KeyElection> {
 
     Duration ttl() const { return std::max(std::chrono::ceil<std::chrono::seconds>(lease_), 2s); }
 
-    // Returns when a lease ends that begins now.
+    // Returns the time at which a lease that begins now will expire.
     Instant some_end(Duration late) {
         return now_ + duration_of_nanos(nanos_of(ttl()) / speed_) + between(0s, late);
     }
@@ -188,7 +188,7 @@ class Claimants final : public Progress<KeyElection> {
         end_leases();
     }
 
-    // ---- what goes wrong ----
+    // ---- faults ----
 
     GroupFaults network_faults() const override {
         using enum GroupFault;
@@ -240,10 +240,10 @@ class Claimants final : public Progress<KeyElection> {
         return 3 * disk_ + 8 * delay_ + 50ms < std::max<Duration>(lease_ / 4, 1s);
     }
     Duration expiry_max() const override { return ttl() * 103 / 100 + ends_within_; }
-    // The writes are a revocation, a grant and a transaction.
+    // Allows for three writes: a revocation, a grant and a transaction.
     Duration election_max() const override { return 100ms + 16 * delay_ + 3 * disk_; }
-    // The control plane restarts, and gives each lease its time back. A read may have to time out and back
-    // off.
+    // The control plane restarts, and extends each lease to make up for the outage. A read may have to time
+    // out and back off.
     Duration interrupt(Duration time) override {
         note(kNoMember, "is away");
         outage_until_ = now_ + time;
@@ -253,7 +253,7 @@ class Claimants final : public Progress<KeyElection> {
 
     const double speed_;
     const bool confirms_gone_;
-    // A lease whose time is over ends within this time. etcd looks for such leases twice a second.
+    // An expired lease is removed within this time. etcd checks for expired leases twice a second.
     const Duration ends_within_ = one_in(2) ? 500ms : 0ms;
     leadership::Keys keys_;
     std::map<LeaseId, Instant> leases_;  // when they end

@@ -1,13 +1,14 @@
-// The election by a Kubernetes Lease (control/leadership/lease_election.h): see candidates.h and progress.h
-// for the guarantees, and runner.h for the arguments.
+// Simulates the election through a Kubernetes Lease (control/leadership/lease_election.h). See candidates.h
+// and progress.h for the guarantees, and runner.h for the arguments.
 //
 // The API server has one object, and behaves as Kubernetes 1.34 does. A write compares the version and the
-// uid, and a write that changes nothing keeps the version. Requests and responses are lost or late, also by
-// more than a lease. Watch events are lost, late and out of order. The server may be away as a whole.
+// uid, and a write that changes nothing keeps the version. Requests and responses can be lost, or delayed by
+// more than a lease. Watch events can be lost, delayed and reordered. The whole server may be unavailable for
+// a while.
 //
-// A group may have only two members. One member may have a longer lease, and one a wall clock that stands
-// still. A person may label the Lease, remove its holder, delete it, or create it again from an old copy.
-// None of this excuses two open gates.
+// A group may have only two members. One member may have a longer lease, and one may have a stopped wall
+// clock. A person may label the Lease, remove its holder, delete it, or recreate it from an old copy. In all
+// these cases, at most one gate may be open.
 #include <set>
 #include <tuple>
 
@@ -29,11 +30,11 @@ class Holders final : public Progress<LeaseElection> {
         has_statuses_ = false;
         has_positions_ = false;
         if (one_in(2)) members_.resize(2);
-        // A request takes at most a quarter of the lease, so a renewal can be repeated after a conflict.
+        // A request takes at most a quarter of the lease, so a renewal can be retried after a conflict.
         disk_ = std::min(disk_, lease_ / 4 - 2 * delay_);
-        // A new process cannot know the lease that a deleted Lease recorded.
+        // A new process cannot know the lease duration that a deleted Lease recorded.
         longest_ = !loses_tokens_ && one_in(3) ? 2 * lease_ : lease_;
-        // A time before 1970 is written as 1970, so this clock seems to stand still.
+        // A time before 1970 is written as 1970, so this clock appears to be stopped.
         if (!loses_tokens_ && one_in(4)) members_[1].wall = -24h;
     }
 
@@ -127,7 +128,7 @@ class Holders final : public Progress<LeaseElection> {
 
     void create(LeaseRecord record) {
         record.uid = "uid " + std::to_string(revision_);
-        record.released = false;  // it names the former uid
+        record.released = false;  // refers to the old uid
         change(std::move(record));
     }
 
@@ -145,7 +146,7 @@ class Holders final : public Progress<LeaseElection> {
         }
     }
 
-    // ---- what goes wrong ----
+    // ---- faults ----
 
     void end_watch(std::size_t who) {
         members_[who].process->refresh(local(members_[who]));
@@ -180,7 +181,7 @@ class Holders final : public Progress<LeaseElection> {
         settle(who);
     }
 
-    // Tokens outlast a deletion only with clocks that are right.
+    // Tokens survive a deletion only if the clocks are correct.
     void interfere() {
         enum Edit { kLabel, kRemoveHolder, kDelete, kRecreate, kCopy };
         const Edit edit =
@@ -217,7 +218,7 @@ class Holders final : public Progress<LeaseElection> {
         const Duration recorded = std::chrono::ceil<std::chrono::seconds>(longest_);
         return (recorded + (watch_was_sound_ ? 0s : longest_ * 3 / 2 + timeout_max())) * 103 / 100;
     }
-    // The writes are a renewal in flight, a release and the successor's.
+    // Allows for three writes: a renewal in flight, a release, and the successor's write.
     Duration election_max() const override { return 100ms + 10 * delay_ + 3 * disk_; }
     // The holder may have stopped renewing, and a request may have to time out and back off.
     Duration interrupt(Duration time) override {
@@ -225,7 +226,7 @@ class Holders final : public Progress<LeaseElection> {
         outage_until_ = now_ + time;
         return timeout_max() + longest_ / 10;
     }
-    // The group is calm by now.
+    // By the time this runs, the faults have ended.
     void check_redundancy() override {
         watch_was_sound_ = true;
         for (const Member& member : members_) {

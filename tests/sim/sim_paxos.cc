@@ -1,11 +1,11 @@
-// The election by votes (control/leadership/election.h): see candidates.h and progress.h for the guarantees,
-// and runner.h for the arguments.
+// Simulates the election by votes (control/leadership/election.h). See candidates.h and progress.h for the
+// guarantees, and runner.h for the arguments.
 //
-// Messages are lost, duplicated and late, also by more than a lease. Links are cut in one direction. An
+// Messages can be lost, duplicated, or delayed by more than a lease. Links are cut in one direction. An
 // Accept waits for the disk, and a restart loses that write.
 //
-// In half of the seeds restarts lose the state, also of all members at once, under the clocks of
-// wall_clocks.h. A token may then fall only if its leader doubts it.
+// In half of the seeds, restarts lose the persisted state, sometimes on all members at once, and the clocks
+// are those of wall_clocks.h. A token may then decrease only if its leader doubts it.
 #include <fmt/format.h>
 
 #include "control/leadership/election.h"
@@ -73,7 +73,7 @@ class Voters final : public Progress<Election> {
         disks_[who] = {};
         leadership::Settings settings = settings_;
         settings.self = name(who);
-        // Compilers differ in the order of arguments, so each statement draws once.
+        // Compilers evaluate arguments in different orders, so each statement draws only one random number.
         const std::uint64_t seed = random_.next();
         return std::make_unique<Election>(settings, random_.next(), states_[who], seed, local(members_[who]));
     }
@@ -156,21 +156,21 @@ class Voters final : public Progress<Election> {
     }
     bool joined(const Member& member) const override { return member.process->votes(local(member)); }
     Duration expiry_max() const override { return lease_ * 108 / 100; }
-    // Two candidates may meet, and then the second one writes after the first.
+    // Two candidates may collide, in which case the second one writes after the first.
     Duration election_max() const override {
         // Among five members a second candidate may outbid the first, and wait for clocks as well.
         const int waits = clocks_agree() ? 0 : static_cast<int>(members_.size()) / 2;
         return 150ms + 12 * delay_ + 2 * disk_ + waits * lease_ * 26 / 100;
     }
-    // True if a majority with right clocks is connected by fast links. No election may then wait out its
-    // quarter of the lease, or doubt its token.
+    // Returns true if a majority with correct clocks is connected by fast links. In that case, an election
+    // must neither wait for the full quarter of the lease nor doubt its token.
     bool clocks_agree() const {
         std::size_t right = 0;
         for (std::size_t i = 0; i < members_.size(); ++i)
             if (members_[i].link == Link::kSound && clocks_.is_right(i)) ++right;
         return loses_tokens_ && right > members_.size() / 2 && 2 * delay_ + 10ms < lease_ / 9;
     }
-    // The next resend finds the other members, and its round may time out just then.
+    // The next resend reaches the other members, and its round may time out at just that moment.
     Duration interrupt(Duration time) override {
         silent_until_ = now_ + time;
         return 100ms + election_max();

@@ -2,7 +2,8 @@
 // between scripted clients and upstreams, on virtual time. runner.h has the command line.
 //
 // proxy/ledger.h lists the guarantees about requests and responses. This file checks that each exchange ends
-// exactly once: every connection ends, every count of work returns to zero, and no socket leaks.
+// exactly once: every connection ends, every counter of work in progress returns to zero, and no socket
+// leaks.
 //
 // Not simulated: TLS, HTTP/2, batches, leader routing and reloads.
 #include <algorithm>
@@ -63,7 +64,7 @@ class Simulation {
         const bool reused = scenario_.endpoints > 1 && socket.remote.ip() == scenario_.endpoint_ip(0);
         if (scenario_.names_service && (reused || world_.dice().chance(fault_rate_ / 3)))
             return std::make_unique<OtherService>(socket);
-        // A port forwarder without its service accepts and closes.
+        // A port forwarder whose service is down accepts the connection and then closes it.
         if (world_.dice().chance(fault_rate_ / 4))
             world_.after(world_.dice().between(1us, 2ms), [&socket] { socket.peer_close(); });
         return std::make_unique<Upstream>(world_, ledger_, socket, fault_rate_);
@@ -88,7 +89,7 @@ class Simulation {
         return finished ? sidecar_.unfinished_work() : "open connections of clients";
     }
 
-    // Upstreams still execute the requests that are on their way.
+    // Upstreams still execute the requests that are already in transit.
     void stop() {
         world_.trace("the sidecar stops");
         sidecar_.stop();

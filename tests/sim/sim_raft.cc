@@ -1,4 +1,4 @@
-// Consensus, with clients of the key space only: see runner.h for the arguments.
+// Simulates consensus, with only key-value clients as the workload. See runner.h for the arguments.
 #include "tests/sim/key_space.h"
 #include "tests/sim/runner.h"
 

@@ -1,27 +1,28 @@
-// Rollouts on virtual time: the cores of control/rollout over a real store::Store. runner.h has the
-// arguments.
+// Simulates rollouts on virtual time, with the cores of control/rollout and a real store::Store. See runner.h
+// for the arguments.
 //
-// Requests and responses are lost, late or duplicated. Sidecars join, drain, crash, reload, lose the control
-// plane, a stored text or their disk. Operators race, press Ctrl-C and are killed. The control plane is
-// restored from an old backup. Some sidecars refuse a text, and some texts crash. A client writes false
-// reports.
-// In every sixth seed versions are signed, and sidecars also offer their commits to each other.
+// Requests and responses are lost, delayed or duplicated. Sidecars join, drain, crash and reload, and they
+// lose the control plane, a stored config text or their disk. Operators race each other, press Ctrl-C and are
+// killed. The control plane is restored from an old backup. Some sidecars reject a text, and some texts crash
+// the sidecar. A client writes false reports. In every sixth seed, versions are signed, and sidecars also
+// offer their commits to each other.
 //
-// In every seed:
-//   * No canary phase begins and no `apply` commits unless each registered sidecar accepts the text.
-//   * A sidecar serves only what was committed, or tried on it. It says yes only with the text on its disk.
-//   * No canary phase outlives the lease of its operator, or that of its canary.
-//   * A sidecar never begins to serve a version that is older than a commit of which it knows or once knew.
-//   * Without the control plane, a start waits 30 s before it serves the local config file, or passes over
-//     its last yes.
-//   * A start checks no version before the control plane has had time to respond. A rollback ends a loop of
-//     crashes.
-//   * An operator hears the truth about the commit.
+// Every seed checks that:
+//   * A canary phase begins, and an `apply` commits, only if every registered sidecar accepts the text.
+//   * A sidecar serves only a committed version, or one for which it is a canary. It votes yes only once
+//     the text is on its disk.
+//   * A canary phase never outlives the lease of its operator or of its canary.
+//   * A sidecar never begins to serve a version that is older than a commit that it knows or once knew about.
+//   * Without the control plane, a starting sidecar waits 30 s before it serves the local config file, or
+//     before it skips the version that it last voted for.
+//   * A starting sidecar does not check any version before the control plane has had time to respond. A
+//     rollback ends a crash loop.
+//   * A command tells its operator correctly whether it committed.
 //   * Once the faults have ended, a good version reaches every sidecar.
-//   * A rollback then commits within a second, in spite of a dead sidecar, new sidecars and a false report.
-//   * A rollback commits once, only a text that was in use, and loses no safety unasked. Without --to it
-//     commits nothing after a canary phase that was rolled back. `abort` commits nothing, and a dry run
-//     leaves nothing.
+//   * A rollback then commits within a second, despite a dead sidecar, new sidecars and a false report.
+//   * A rollback commits once, commits only a text that was in use, and does not weaken a protection without
+//     permission. Without --to, it commits nothing after a canary phase that was rolled back. `abort`
+//     commits nothing, and a dry run leaves nothing behind.
 #include <algorithm>
 #include <deque>
 #include <map>
@@ -69,8 +70,8 @@ class Service {
         run_for(3s);
         end_crash_loops();
         const Operator& last = operate();
-        // A canary phase of up to 8 s ends with the second reports, after 9 s, and the judge gives stragglers
-        // 1 s.
+        // A canary phase of up to 8 s ends with the second round of reports, after 9 s. The judge then waits
+        // 1 s for stragglers.
         run_for(12s);
         for (const Sidecar& sidecar : sidecars_) {
             const bool serves = sidecar.up && sidecar.core->serving().id == last.core->version();
@@ -95,7 +96,7 @@ class Service {
         kApplyOrUndo,
         kApplyOrUndoTo,
 
-        // These hit one sidecar. A sidecar that is down starts instead; see start_damaged().
+        // These faults hit one sidecar. If that sidecar is down, it starts instead; see start_damaged().
         kCrash,
         kCutOff,
         kDrain,
@@ -103,11 +104,11 @@ class Service {
         kToggleReadiness,
         kStart,
 
-        // These hit the control plane.
+        // These faults hit the control plane.
         kRestore,
         kForgedReport,
 
-        // These hit all running commands.
+        // These faults hit all running commands.
         kKillCommands,
         kCutOffCommands,
         kInterruptCommands,
@@ -140,7 +141,7 @@ class Service {
         std::unique_ptr<Command> core;
         Plan plan;
         std::optional<Undo::Request> undo_request;
-        bool too_late = false;  // began after an undone trial
+        bool too_late = false;  // began after a canary rollback
         bool voted = false;
         bool committed = false;
     };
@@ -393,7 +394,7 @@ class Service {
             return;
         }
         expect(sidecar.lease.value != 0, "the canary " + sidecar.name + " outlives its own lease");
-        // A canary whose reads are lost needs a lease of time to notice that `next` has expired.
+        // A canary whose reads are lost needs up to one lease to notice that `next` has expired.
         const Instant ended = std::max(trial->second->ended, restored_at_);
         expect(now_ - 2 * kLease - 1s <= ended, "a trial outlives the lease of its operator");
     }
@@ -444,7 +445,7 @@ class Service {
         expect(!ends_trial || sidecar.disk.trying == serve.version.id,
                "a crash of the canary " + sidecar.name + " leaves no trace");
         crash(sidecar);
-        // Each crash must cause only one start, or a loop of crashes would become ever faster.
+        // Each crash must cause only one restart, or a crash loop would keep speeding up.
         after(between(100ms, 2s), [this, &sidecar, incarnation = sidecar.incarnation] {
             if (sidecar.incarnation == incarnation) start(sidecar);
         });
@@ -526,7 +527,7 @@ class Service {
             return;
         }
         if (const auto txn = one.core->poll(now_)) {
-            // A sidecar that registers between the votes and the write is the hard case.
+            // The hard case is a sidecar that registers between the votes and the write.
             if (one.voted && !store::Store::read_only(*txn) && one_in(2)) start(*latecomer_);
             send(one, *txn, [this, &one](const TxnResult* reply) {
                 if (reply != nullptr) {
@@ -569,7 +570,7 @@ class Service {
                "an undo loses a safety unasked");
     }
 
-    // A sidecar that keeps crashing casts no vote, so only a rollback can replace its version.
+    // A sidecar that keeps crashing never votes, so only a rollback can replace its version.
     void end_crash_loops() {
         const auto crashes = [](const Sidecar& one) {
             return text_of(one.disk.current).starts_with("crashes");
@@ -607,7 +608,7 @@ class Service {
         }
     }
 
-    // ---- what goes wrong ----
+    // ---- faults ----
 
     void inject_fault() {
         if (!injects_faults_) return;

@@ -1,4 +1,4 @@
-// The key space with its sessions, watches and leases: see runner.h for the arguments.
+// Simulates the key space with its sessions, watches and leases. See runner.h for the arguments.
 #include "tests/sim/key_space.h"
 #include "tests/sim/runner.h"
 

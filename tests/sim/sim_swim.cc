@@ -1,13 +1,13 @@
-// Simulates gossip (control/swim/swim.h) on virtual time; see runner.h for the arguments. `sim_swim --figures
-// 10000` measures a large cluster.
+// Simulates gossip (control/swim/swim.h) on virtual time. See runner.h for the arguments.
+// `sim_swim --figures 10000` measures a large cluster.
 //
-// Each seed plays one of five stories, with its own guarantee:
-//   pair    two members cannot reach each other, and no member is declared dead
-//   deaf    one member hears nothing and goes on sending, and the others do not take each other for dead
-//   pauses  members stand still for up to 2 s, and no member is declared dead
-//   split   the network is cut in two and heals, and no member is declared dead on its own side
+// Each seed runs one of five scenarios, each with its own guarantee:
+//   pair    two members cannot reach each other; nobody may be declared dead
+//   deaf    one member receives nothing but keeps sending; the others must not declare each other dead
+//   pauses  members pause for up to 2 s; nobody may be declared dead
+//   split   the network splits in two and heals; nobody may be declared dead by its own side
 //   chaos   kills, restarts, long pauses, one-way cuts, loss, duplicated and late datagrams, marks
-// After each story all running members must agree on the live members, their details, the marks and the
+// After each scenario, all running members must agree on the live members, their details, the marks and the
 // prober.
 #include <cstdio>
 #include <cstdlib>
@@ -44,7 +44,7 @@ class Members : public GossipNetwork {
         return summary_;
     }
 
-    // Prints the figures, and returns whether one member's change reached all others within 3 s.
+    // Prints the measurements, and returns whether one member's change reached all others within 3 s.
     bool measure(std::size_t count) {
         loss_ = 0.01;
         start_acquainted(count);
@@ -82,7 +82,7 @@ class Members : public GossipNetwork {
         kUnmark
     };
 
-    // ---- stories ----
+    // ---- scenarios ----
 
     void cut_pair() {
         cuts_ = {{0, 1}, {1, 0}};
@@ -110,8 +110,8 @@ class Members : public GossipNetwork {
                 if (machines_[i].side != machines_[k].side) cuts_.insert({{i, k}, {k, i}});
             }
         }
-        // Without the seed, a member can find the other side only by contacting the members that it
-        // takes for dead.
+        // Without the seed node, a member can find the other side only by contacting members that it
+        // considers dead.
         if (random_.below(2) == 0) machines_[0].process.reset();
         pass(30s);
     }
@@ -148,7 +148,7 @@ class Members : public GossipNetwork {
         const std::string endpoint = "10.0.0.9:" + std::to_string(random_.below(2));
         const bool ends_process =
             fault == kLeave || fault == kLoseMachine || fault == kRestart || fault == kKill;
-        // Machine 1 stays, so that each newcomer has a seed.
+        // Machine 1 keeps running, so that each new member has a seed node to join through.
         if (ends_process && who != 1) {
             if (fault == kLeave) machine.process->leave();
             settle(who);

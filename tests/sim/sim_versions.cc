@@ -1,12 +1,13 @@
-// Simulates signed versions that travel by gossip: each machine runs a swim::Swim and a rollout::Participant.
-// runner.h has the arguments, and `sim_versions --figures 3000` measures a large service.
+// Simulates signed config versions that spread by gossip. Each machine runs a swim::Swim and a
+// rollout::Participant. See runner.h for the arguments. `sim_versions --figures 3000` measures a large
+// service.
 //
-// Only machine 0 reaches the control plane, and 5 % of the datagrams are lost, or all. Machine 1 has the
-// gossip key, and offers forged, replayed and foreign versions. In every seed:
-//   * All other sidecars serve each commit within 10 s. So does one that starts without state and control
-//     plane.
-//   * A sidecar serves only what was committed, and its number never falls.
-//   * Machine 0 learns of exactly those members that are missing the version.
+// Only machine 0 can reach the control plane, and either 5% or all of the datagrams are lost. Machine 1 has
+// the gossip key, and offers forged, replayed and foreign versions. Every seed checks that:
+//   * All other sidecars serve each commit within 10 s. So does a sidecar that starts without saved state and
+//     without the control plane.
+//   * A sidecar serves only committed versions, and its version number never decreases.
+//   * Machine 0 learns exactly which members are missing the version.
 #include <cstdlib>
 
 #include "base/ed25519.h"
@@ -192,7 +193,8 @@ class SignedService : public GossipNetwork {
         if (who == 0) sidecars_[0]->presence().on_response(now_, reply);
     }
     void carry_out(std::size_t who, const Participant::Fetch& fetch) {
-        // The sidecar asks its neighbors in vain before it asks the control plane.
+        // The delay models the sidecar asking its neighbors, without success, before it asks the control
+        // plane.
         if (who == 0)
             later(0, 1s,
                   [=, this](Participant& one) { one.on_text(now_, fetch.id, texts_[fetch.id.sha256]); });
@@ -237,7 +239,7 @@ class SignedService : public GossipNetwork {
             const auto held = sidecars_[from]->text_of(*sha256);
             std::string text = held ? *held : "";
             if (from == kAttacker) text = random_.below(2) == 0 ? "evil" : texts_[*sha256];
-            // A lost segment costs TCP up to a second.
+            // A lost TCP segment delays the transfer by up to a second.
             later(who, uniform(5ms, random_.below(4) == 0 ? 1000ms : 100ms, random_),
                   [=](Participant& one) { one.on_offered_text(offer.address, text); });
         }

@@ -23,7 +23,8 @@ ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), 
 FOLDER = os.path.join(ROOT, "build", "release", "tests", "sim")
 PROGRAMS = ("sim_store", "sim_raft", "sim_paxos", "sim_leader_keys", "sim_leader_lease", "sim_rollout",
             "sim_swim", "sim_versions", "sim_proxy")
-# The time is checked between chunks of seeds. All simulators together need about half a minute for one.
+# The time limit is checked between chunks of seeds. One chunk takes about half a minute for all simulators
+# together.
 CHUNK = 100
 CHUNK_SECONDS = 3600  # only detects a hang
 
@@ -51,7 +52,8 @@ class Soak:
                 self.run(program, *chunk)
 
     def run(self, program, first, last):
-        """Goes on behind a seed that ends the simulator itself (a broken require())."""
+        """Runs a range of seeds. If a seed aborts the simulator (a failed require()), continues with the next
+        one."""
         while first <= last:
             done = subprocess.run([os.path.join(FOLDER, program), "--seeds", f"{first}..{last}",
                                    "--keep-going"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
@@ -87,7 +89,7 @@ def main():
     with ThreadPoolExecutor(arguments.jobs) as pool:
         workers = [pool.submit(soak.work) for _ in range(arguments.jobs)]
     for worker in workers:
-        worker.result()  # raises the exception that ended the worker, such as a timeout
+        worker.result()  # reraises the worker's exception
     took = time.monotonic() - begun
     for program, seeds in soak.seeds.items():
         print(f"{program}: {seeds} seeds from {soak.begin} on, {seeds / took:.0f} a second")

@@ -30,7 +30,7 @@ struct Summary {
     // A hash of all events. Equal runs have equal digests.
     std::uint64_t digest = 0;
 
-    // A simulator without a control plane reports these counts instead, in the same order for each seed.
+    // A simulator without a control plane reports these counters instead, in the same order for each seed.
     Counts counts{};
 };
 

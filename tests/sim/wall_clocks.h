@@ -1,7 +1,7 @@
 // Simulates the wall clocks of sim_paxos, and checks the guarantees of control/leadership/hybrid_clock.h.
 //
-// Most clocks are right: within an eighth of the lease of true time, and often at that limit. The others show
-// anything. All of them jump.
+// Most clocks are correct, which means that they differ from true time by at most an eighth of the lease, and
+// often by exactly that much. The others can show any time. All of them jump.
 #pragma once
 
 #include <map>
@@ -24,7 +24,7 @@ class WallClocks {
 
     bool is_right(std::size_t who) const { return !wrong_[who]; }
 
-    // Returns a new setting for the member's clock: its time minus the simulator's.
+    // Returns a new offset of the member's clock from the simulator's time.
     Duration draw(std::size_t who) {
         Duration limit = lease_ / 8;
         if (wrong_[who])
@@ -42,8 +42,8 @@ class WallClocks {
         return describe(token, ahead, "ahead of");
     }
 
-    // Checks that a leader which does not doubt its token has no token far behind true time. Returns the
-    // violation, if any. The bound allows for the clock's drift since the election.
+    // Checks that the token of a leader that does not doubt it is not far behind true time. Returns the
+    // violation, if any. The bound allows for clock drift since the election.
     std::optional<std::string> on_certain(std::size_t who, Instant now) {
         const Proposal& proposal = proposals_[who];
         const Duration behind = proposal.at - time_of(proposal.token);

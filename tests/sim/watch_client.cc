@@ -67,7 +67,8 @@ void WatchClient::turn(std::uint64_t what) {
     }
 }
 
-// The missing changes are compacted, so the client reads its whole range, and watches from that revision.
+// The missing changes have been compacted, so the client rereads its whole range, and watches from that
+// revision.
 void WatchClient::reread() {
     floor_ = space_.history().latest_seen_revision();
     Request request;
@@ -170,7 +171,7 @@ void WatchClient::receive(const store::WatchBatch& batch, const store::Store& st
     Cluster& cluster = space_.cluster();
     if (space_.injects_faults() && space_.profile().reply_loss > 0 &&
         space_.random().unit() < space_.profile().reply_loss) {
-        // The connection broke with the batch in it.
+        // The connection broke while the batch was in transit.
         if (batch.kind != Kind::kCancelled) space_.close_stream(node_, stream_);
         node_ = 0;
         skip_to(next_);

@@ -21,15 +21,15 @@ class WatchClient : public Caller {
     void healed() override;
     bool idle() const override;
 
-    // Returns false while the client plays a slow reader.
+    // Returns false while the client simulates a slow reader.
     bool accepts_batches() const { return !slow_; }
 
     // Takes a batch from the node whose store is `store`.
     void receive(const store::WatchBatch& batch, const store::Store& store);
 
   private:
-    // The argument of turn() is a Turn. For kResume, kTurnKinds * resumes_ is added, to recognise an old
-    // timer.
+    // The argument of turn() is a Turn. For kResume, kTurnKinds * resumes_ is added, so that an outdated
+    // timer can be recognized.
     enum Turn : std::uint64_t { kOpen, kBreak, kResume, kAskProgress };
     static constexpr std::uint64_t kTurnKinds = 8;
 
@@ -60,7 +60,7 @@ class WatchClient : public Caller {
     // History::latest_seen_revision() at the start of that read.
     store::Revision floor_;
 
-    // The first revision of the present stream.
+    // The first revision of the current stream.
     store::Revision start_;
 
     // All wanted changes before this revision have been received.

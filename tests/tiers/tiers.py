@@ -1,8 +1,8 @@
 """Checks the tiers of the integration tests without running them: tiers.py ROOT
 
-  * Only a `realtime` test reads the machine's clock. All others use harness.clock.
-  * A guarantee says "(nightly)" after each test that .ci/run leaves out, and after no other.
-  * No file imports a test file. Shared parts belong in harness/.
+* Only `realtime` tests read the machine's clock. All others use harness.clock.
+* A guarantee marks a test with "(nightly)" if and only if .ci/run skips that test.
+* Test files are never imported. Shared code belongs in harness/.
 """
 import ast
 import pathlib

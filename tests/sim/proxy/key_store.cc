@@ -32,7 +32,7 @@ class KeyStore::Connection final : public idempotency::StoreClient {
                 const idempotency::Owner& owner, idempotency::Report report) override {
         store_.submit({new_ticket(claimant), idempotency::SettleCommand{key, owner, std::move(report)}});
     }
-    // The simulator has no route with content-based deduplication.
+    // The simulator does not use content-based deduplication.
     bool overtake(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
     void close() override { closed_ = true; }
 

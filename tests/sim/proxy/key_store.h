@@ -1,4 +1,4 @@
-// Runs the real engine of a memory store on virtual time. It stands in for LocalStore, which has a thread.
+// Runs the real engine of a memory store on virtual time. It replaces LocalStore, which needs a thread.
 // Commands wait a random time for their round, so clients can leave while a claim is in flight.
 #pragma once
 
@@ -21,7 +21,7 @@ class KeyStore final : public idempotency::Store {
     std::unique_ptr<idempotency::StoreClient> connect(uv::Loop& loop,
                                                       const idempotency::StoreMetrics&) override;
 
-    // Only the admin endpoint calls these functions, and the simulated sidecar has none.
+    // Only the admin API calls these functions, and the simulated sidecar does not have one.
     void inspect(const idempotency::Digest&, std::function<void(Result<idempotency::KeyView>)>) override {}
     void list(const idempotency::KeyQuery&, std::function<void(Result<idempotency::KeyPage>)>) override {}
     void resolve(const idempotency::Digest&, const idempotency::Resolution&,

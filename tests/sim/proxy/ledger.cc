@@ -23,7 +23,7 @@ bool starts_with_method(std::string_view head, std::string_view method) {
 
 }  // namespace
 
-// The sizes lie on both sides of the limits for a body that is kept for a retry: 1 KiB and 64 KiB.
+// The sizes fall on both sides of the limits for buffering a body for a retry: 1 KiB and 64 KiB.
 std::size_t Ledger::body_size() {
     if (scenario_.names_service && world_.dice().chance(0.02)) return 200'000;
     return world_.dice().chance(0.01) ? 70'000 : world_.dice().one_of<std::size_t>({0, 20, 20, 300, 2000});
@@ -63,7 +63,8 @@ std::size_t Ledger::new_request() {
     return requests_.size() - 1;
 }
 
-// The declared length of a body above max_request is compared, so each retry of that body has one framing.
+// For a body above max_request, the fingerprint includes the declared length, so all retries of that body
+// must use the same framing.
 bool Ledger::sends_chunks(std::size_t request) {
     const bool drawn = world_.dice().chance(0.3);
     const Operation& operation = operation_of(request);

@@ -1,19 +1,20 @@
-// Records what clients ask for and what upstreams execute, and checks the sidecar's guarantees against that.
-// It sees only bytes on the network, and uses none of the product's decisions.
+// Records what clients request and what upstreams execute, and checks the sidecar's guarantees against that.
+// It sees only bytes on the network, and does not use any of the product's logic.
 //
 // The guarantees:
 //   * a request that is not idempotent (RFC 9110, 9.2.2) is executed at most once, unless its route is
-//     `safe`, or the request has a key and the route says `upstream_deduplicates`
-//   * with a store, the same holds for all requests with one key together
-//   * no request reaches upstreams more often than its route's attempts, plus one implicit retry; a request
-//     whose key is stored gets no implicit retry, and a safe request may get two
-//   * a proxy's 503 with Retry-After means that the request has no effect, so none may be executed
+//     `safe`, or the request has an idempotency key and the route sets `upstream_deduplicates`
+//   * with a store, the same limit applies to all requests with the same key taken together
+//   * a request reaches upstreams at most as often as its route's attempts allow, plus one implicit retry; a
+//     request whose key is stored gets no implicit retry, and a safe request may get two
+//   * a proxy's 503 with Retry-After means that the request had no effect, so it must not be executed
 //   * an upstream gets the method and the body that the client sent
 //   * a complete response is the sidecar's own error, or the unchanged response to that client's request;
-//     only requests with one key share a response
-//   * without faults and limits, each request succeeds, also if another service has an endpoint's address
-//   * a request names the endpoints' service, and no client sees Outrider-Service
-//   * an upstream that is merely slow causes no unknown outcome, unless a limit or a retry ends an attempt
+//     only requests with the same key share a response
+//   * without faults and limits, each request succeeds, even if another service has an endpoint's address
+//   * a request names the endpoints' service, and clients never see Outrider-Service
+//   * an upstream that is merely slow does not cause an unknown outcome, unless a limit or a retry ends an
+//     attempt
 //   * the deadline of a request whose key is stored leaves time for a late response
 #pragma once
 
@@ -50,7 +51,7 @@ class Ledger {
 
     enum class Conditions : std::uint8_t {
         kFaultless,
-        kSlow,  // responses for keys are late
+        kSlow,  // stored keys get late responses
         kFaulty,
     };
 
@@ -58,7 +59,7 @@ class Ledger {
         : world_(world), scenario_(scenario), conditions_(conditions) {}
 
     // --- clients
-    // Invents a request, and returns its number.
+    // Generates a request, and returns its number.
     std::size_t new_request();
 
     // Draws whether the request's body is sent in chunks.
@@ -90,7 +91,7 @@ class Ledger {
     // Records that an upstream executes the request, and checks that this is allowed.
     void on_execution(std::size_t request);
 
-    // Invents a response, and returns its number, which the upstream sends as X-Response.
+    // Generates a response, and returns its number, which the upstream sends as X-Response.
     std::size_t new_response(std::size_t request, int status);
     const Response& response(std::size_t number) const { return responses_[number]; }
 

@@ -50,7 +50,7 @@ std::optional<std::size_t> MessageReader::number_after(std::string_view prefix) 
 }
 
 std::string make_body(std::size_t tag, std::size_t size) {
-    // A long body repeats a block whose length divides no buffer's size.
+    // A long body repeats a block whose length does not divide any buffer size.
     constexpr std::size_t kBlock = 61;
     Random random(tag);
     std::string body;

@@ -11,7 +11,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// No real descriptor has such a number.
+// Real file descriptors never get this high.
 constexpr int kFirstFd = 1'000'000'000;
 Network* current_network = nullptr;
 

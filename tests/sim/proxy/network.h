@@ -1,10 +1,10 @@
-// Simulates TCP between the sidecar and scripted peers, as Linux shows it to a program.
+// Simulates TCP between the sidecar and scripted peers, as a program sees it on Linux.
 //
 // Invariants:
-//   * each direction keeps its order, and takes a random time; so a FIN and a request can cross
+//   * each direction preserves order and has a random delay, so a FIN and a request can cross
 //   * bytes that reach a closed end cause a reset, and so does a close with unread bytes
 //   * the sidecar reads the bytes that came before a reset, and one system call consumes the reset's error
-//   * sockets and peers live as long as the network, and no descriptor is used twice
+//   * sockets and peers live as long as the network, and descriptors are never reused
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,8 @@ namespace outrider::sim_proxy {
 
 class Socket;
 
-// A peer is the scripted end of one connection. It gets no callback after it has closed or reset that end.
+// A peer is the scripted end of one connection. It does not get callbacks after it has closed or reset that
+// end.
 class Peer {
   public:
     virtual ~Peer() = default;

@@ -13,7 +13,7 @@
 namespace outrider::sim_proxy {
 namespace {
 
-// Each statement draws at most once, because compilers evaluate arguments in different orders.
+// Each statement draws at most one random number, because compilers evaluate arguments in different orders.
 template <typename T>
 std::string setting(std::string_view key, T value) {
     return fmt::format("{} = {}\n", key, value);

@@ -24,7 +24,8 @@ struct Scenario {
     // True if the cluster has limits, so that it may refuse requests without any fault.
     bool limited = false;
 
-    // The endpoints are sidecars of the service "app". Another service has the first of several addresses.
+    // The endpoints are sidecars of the service "app". If there are several addresses, the first belongs to
+    // another service.
     bool names_service = false;
 
     std::string endpoint_ip(unsigned index) const;

@@ -1,5 +1,5 @@
-// Assembles the product's workers, health checker and snapshot as Server does, but starts no thread.
-// This is the only part of sim_proxy that knows proxy/.
+// Assembles the product's workers, health checker and snapshot as Server does, but starts no thread. This is
+// the only part of sim_proxy that depends on proxy/.
 #pragma once
 
 #include <cstdint>
@@ -32,10 +32,10 @@ class Sidecar {
 
     // Each worker has a listening socket.
     const std::vector<Socket*>& listeners() const { return listeners_; }
-    // Names a count of work in progress that is not zero. Returns null if the sidecar is idle.
+    // Returns the name of a nonzero counter of work in progress, or null if the sidecar is idle.
     const char* unfinished_work() const;
     Totals totals() const;
-    // Begins to stop. The world must run for a second more before the sidecar is destroyed.
+    // Begins the shutdown. The world must run for another second before the sidecar is destroyed.
     void stop();
 
   private:

@@ -1,8 +1,9 @@
-// Replaces what base/uv stands on, at link time, so that sim_proxy runs the product's own objects unchanged.
+// Replaces libuv and the system calls below base/uv at link time, so that sim_proxy runs the product's own
+// object files unchanged.
 //
-// The functions of libuv are defined here, and so take precedence over those of the shared library. The
-// system calls are wrapped (--wrap, see CMakeLists.txt), because real descriptors still need the real ones.
-// No thread runs a loop: each turn of each loop is an event of the World.
+// libuv's functions are defined here, and so take precedence over those of the shared library. The system
+// calls are wrapped (--wrap, see CMakeLists.txt), because real descriptors still need the real calls. Loops
+// do not have threads: each iteration of each loop is an event of the World.
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
@@ -69,7 +70,7 @@ class VirtualLoop {
         return handle;
     }
 
-    // A loop wakes late, as on a busy machine. So one poll can report several events.
+    // A loop wakes up late, as it would on a busy machine, so one poll can report several events.
     void wake() {
         if (waking_) return;
         waking_ = true;
@@ -490,7 +491,7 @@ int __wrap_ioctl(int fd, unsigned long request, void* out) {
     return 0;
 }
 
-// The sidecar polls one socket at a time, and only for the end of its peer.
+// The sidecar polls one socket at a time, and only to detect that its peer has closed.
 int __real_poll(pollfd* fds, nfds_t count, int millis);
 int __wrap_poll(pollfd* fds, nfds_t count, int millis) {
     const Socket* const socket = count == 1 ? find_socket(fds->fd) : nullptr;

@@ -33,7 +33,7 @@ void Upstream::serve() {
         }
         request_ = ledger_.on_arrival(reader_);
         fault_ = draw_fault();
-        // This server sends no go-ahead.
+        // A 102 is the go-ahead. As a fault, the server sometimes omits it.
         if (reader_.has("\noutrider-go-ahead:") && !world_.dice().chance(fault_rate_))
             socket_.peer_send("HTTP/1.1 102 Processing\r\n\r\n");
         if (reader_.has("\nexpect: 100-continue") && world_.dice().chance(0.7))
@@ -70,7 +70,8 @@ void Upstream::respond() {
             send_response(503);
             return;
         case Fault::kServerError:
-            // A service's 421 frees a key, because route.idempotency.not_executed lists it.
+            // A 421 from the service would release a key, because route.idempotency.not_executed lists it, so
+            // requests with a key get a 400.
             if (reader_.has("\noutrider-service:") && world_.dice().chance(0.5)) {
                 send_response(reader_.has("\nidempotency-key:") ? 400 : 421);
                 return;
@@ -94,7 +95,7 @@ void Upstream::send_response(int status) {
     if (fault_ == Fault::kUnavailable) text += "Retry-After: 0\r\n";
     if (fault_ == Fault::kUnavailable && dice.chance(0.5))
         text += "Proxy-Status: next; error=connection_refused\r\n";
-    // Another proxy passes the service's header on, and adds Via.
+    // Imitates another proxy, which forwards the service's header and adds Via.
     if (status / 100 == 4) text += "Outrider-Service: refused\r\nVia: 1.1 older\r\n";
     if (closes) text += "Connection: close\r\n";
     if (in_chunks) text += "Transfer-Encoding: chunked\r\n";
@@ -104,7 +105,7 @@ void Upstream::send_response(int status) {
 
     if (fault_ == Fault::kCutResponse) {
         socket_.peer_send(std::string_view(text).substr(0, dice.below(text.size())));
-        // A FIN would complete a body that lasts until the close.
+        // A FIN would complete a close-delimited body, so reset the connection instead.
         if (until_close) {
             socket_.peer_reset();
             return;

@@ -1,9 +1,9 @@
 // Scripts the upstream's end of one connection. It serves requests in order, and tells the ledger what it
 // executes. When a request's headers arrive, it draws a fault with the probability `fault_rate`.
 //
-// The upstream follows HTTP's rules: it executes nothing after "Connection: close", nor when it responds 503
-// with Retry-After. It still executes the requests that it has received when the sidecar closes. The service
-// behind it may imitate the refusal of another service.
+// The upstream follows HTTP's rules: it does not execute requests after "Connection: close", or when it
+// responds with 503 and Retry-After. If the sidecar closes the connection, the upstream still executes the
+// requests that it has already received. The service behind it may imitate the refusal of another service.
 #pragma once
 
 #include <cstddef>
@@ -25,13 +25,14 @@ class Upstream final : public Peer {
   private:
     enum class Fault : std::uint8_t {
         kNone,
-        // These execute nothing.
+        // With these faults, the request is not executed.
         kEndBeforeExecuting,
         kUnavailable,  // 503 with Retry-After
-        // These execute as soon as the headers arrive, and never read the body.
+        // With these faults, the request is executed as soon as its headers arrive, and its body is never
+        // read.
         kEarlyResponse,
         kEarlyEnd,
-        // These execute the whole request.
+        // With these faults, the whole request is read and executed.
         kEndAfterExecuting,
         kSlow,
         kStall,  // never responds
@@ -56,7 +57,7 @@ class Upstream final : public Peer {
     const double fault_rate_;
     MessageReader reader_;
 
-    // The ledger's number of the present request, once its headers have arrived.
+    // The ledger's number of the current request, once its headers have arrived.
     std::optional<std::size_t> request_;
 
     Fault fault_ = Fault::kNone;

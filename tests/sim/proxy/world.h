@@ -1,9 +1,9 @@
-// Holds what one seed of sim_proxy shares: virtual time, randomness, the trace and the first violation.
+// Holds the shared state of one sim_proxy seed: virtual time, randomness, the trace and the first violation.
 //
 // Invariants:
-//   * events run in the order of their time, and events of equal time in the order of after()
+//   * events run in time order, and events with equal times run in the order of their after() calls
 //   * at most one World exists, because the replaced system calls (system.cc) must find it
-//   * whatever an event refers to lives until the last call of step()
+//   * everything that an event refers to lives until the last call of step()
 #pragma once
 
 #include <cstddef>
@@ -23,7 +23,7 @@
 
 namespace outrider::sim_proxy {
 
-// Draws the choices of a simulation.
+// Draws the random choices of a simulation.
 class Dice : public Random {
   public:
     using Random::Random;
