@@ -9,7 +9,7 @@ set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_CXX_SCAN_FOR_MODULES OFF)
 option(CMAKE_UNITY_BUILD "Compile many files as one, which takes a fraction of the time" ON)
 set(CMAKE_UNITY_BUILD_BATCH_SIZE 40)
-# -O3 of g++ 12 raises a false -Wrestrict; -O2 with symbols is what users run.
+# Users run -O2 with symbols. With -O3, g++ 12 reports a false -Wrestrict warning.
 set(CMAKE_CXX_FLAGS_RELWITHDEBINFO "-O2 -g1 -DNDEBUG")
 set(CMAKE_CXX_FLAGS_DEBUG "-Og -g1 -D_GLIBCXX_ASSERTIONS")
 
@@ -29,8 +29,8 @@ if(CCACHE)
   set(CMAKE_CXX_COMPILER_LAUNCHER env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1
                                   CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE})
 endif()
-# No object may contain the path of the clone. Then all clones share one compiler cache, and fuzzing finds the same everywhere.
-# Only gcov needs that path, to find the sources.
+# Keep the clone's path out of the object files, so that all clones share one compiler cache and fuzzing gives
+# the same results everywhere. Coverage builds are the exception: gcov needs the path to find the sources.
 if(OUTRIDER_COVERAGE)
   set(CMAKE_CXX_FLAGS_DEBUG "-O0")
   add_compile_options(--coverage -fprofile-update=atomic -fprofile-abs-path
@@ -42,7 +42,8 @@ endif()
 
 add_compile_options(-Wall -Wextra -Wpedantic -Wshadow -Wnon-virtual-dtor -Wold-style-cast
                     -fno-omit-frame-pointer -fstack-protector-strong)
-# A plain char is unsigned on arm64. Parsers must behave there as they do where they are fuzzed.
+# A plain char is unsigned on arm64. Make it signed, so that parsers behave as they do on x86-64, where they
+# are fuzzed.
 if(NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   add_compile_options(-fsigned-char)
 endif()
@@ -50,7 +51,7 @@ if(OUTRIDER_PACKAGE)
   add_compile_options(-ffunction-sections -fdata-sections)
   add_link_options(-Wl,--gc-sections)
 endif()
-# All symbols are bound at the start, so that their table can be read-only.
+# Bind all symbols at startup, so that the global offset table can be read-only.
 add_link_options(-Wl,-z,relro,-z,now)
 if(OUTRIDER_WERROR)
   add_compile_options(-Werror)
@@ -59,15 +60,15 @@ if(NOT OUTRIDER_POOLS)
   add_compile_definitions(OUTRIDER_NO_POOLS)
 endif()
 if(OUTRIDER_SANITIZE)
-  # Build time is scarce in CI, so only loop-heavy code is optimised (outrider_optimised).
+  # Build time is scarce in CI, so only loop-heavy code is optimized (outrider_optimised).
   set(CMAKE_CXX_FLAGS_DEBUG "-O0 -g1 -D_GLIBCXX_ASSERTIONS")
   add_compile_options(-fsanitize=${OUTRIDER_SANITIZE} -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${OUTRIDER_SANITIZE})
   if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
-    # False alarms of g++ 12 inside std::function and std::string when instrumented.
+    # With sanitizers, g++ 12 reports false positives inside std::function and std::string.
     add_compile_options(-Wno-maybe-uninitialized -Wno-array-bounds -Wno-stringop-overflow -Wno-restrict)
   else()
-    # The instrumented programs are huge. lld links them quickly, and at a fixed address they start without relocations.
+    # The instrumented programs are huge. lld links them quickly, and -no-pie avoids relocations at startup.
     string(APPEND CMAKE_EXE_LINKER_FLAGS " -fuse-ld=lld -no-pie")
   endif()
 endif()
@@ -87,7 +88,7 @@ add_subdirectory(bench EXCLUDE_FROM_ALL)
 include(cmake/package.cmake)
 if(OUTRIDER_TESTS)
   enable_testing()
-  # Debian's Python first: it is the one that sees python3-pytest (scripts/setup test).
+  # Prefer Debian's Python, because it can import python3-pytest (installed by scripts/setup test).
   find_program(PYTHON3 python3 PATHS /usr/bin NO_DEFAULT_PATH)
   find_program(PYTHON3 python3)
   include(cmake/tests.cmake)

@@ -1,4 +1,5 @@
-# What .ci/run, .ci/nightly and .ci/release share. Each defines functions named stage_NAME, and then calls run_stages.
+# Shared by .ci/run, .ci/nightly and .ci/release. Each of them defines functions named stage_NAME, and then
+# calls run_stages.
 # shellcheck shell=bash
 set -euo pipefail
 exec </dev/null
@@ -12,8 +13,9 @@ export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_stack_use_after_return=1:strict_strin
 export UBSAN_OPTIONS=${UBSAN_OPTIONS:-print_stacktrace=1:halt_on_error=1}
 export TSAN_OPTIONS=${TSAN_OPTIONS:-halt_on_error=1:second_deadlock_stack=1:suppressions=$PWD/.ci/tsan.supp}
 
-# The sanitizers of g++ 12 and clang 14 sometimes hang at their start with the wide address randomisation of newer
-# kernels. A build needs this too, because it runs the test programs to list their tests.
+# Runs a command without address space randomization. The sanitizers of g++ 12 and clang 14 sometimes hang at
+# startup with the wider randomization of newer kernels. Builds need this too, because they run the test
+# programs to list their tests.
 fixed_addresses() {
     if setarch "$(uname -m)" -R true 2>/dev/null; then
         setarch "$(uname -m)" -R "$@"
@@ -28,7 +30,8 @@ build_sanitized() {
     fixed_addresses scripts/build "$@"
 }
 
-# step COMMAND…: if the command fails, its stage goes on and fails at the end. So one failure hides no other.
+# step COMMAND…: if the command fails, the stage continues and fails at the end, so that one failure does not
+# hide later ones.
 step() {
     "$@" || {
         echo "ci: FAILED: $*"

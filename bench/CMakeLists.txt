@@ -1,4 +1,4 @@
-# The programs that the benches drive. They link none of the code that the benches measure.
+# The programs that the benchmarks run. They do not link any of the code that is being measured.
 add_library(bench_common STATIC programs/framing.cc programs/net.cc)
 
 add_executable(bench_backend programs/backend.cc)

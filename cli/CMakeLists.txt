@@ -11,7 +11,8 @@ outrider_embed(outrider_cli ../examples/leader.toml outrider::cli::tour::kLeader
 outrider_embed(outrider_cli ../examples/fleet.toml outrider::cli::tour::kFleetExample)
 outrider_embed(outrider_cli ../examples/control/quorum.toml outrider::cli::tour::kQuorumExample)
 
-# The linker keeps the first copy of each inline function. The hot objects come first, so that copy is the optimised one.
+# The linker keeps the first copy of each inline function. The hot objects come first, so the optimized copy
+# is the one that it keeps.
 get_property(hot_objects GLOBAL PROPERTY OUTRIDER_OBJECTS_hot)
 add_executable(outrider ${hot_objects})
 target_link_libraries(outrider PRIVATE outrider_cli)

@@ -1,5 +1,5 @@
-# Installs systemd's units and a first configuration. It runs at install time, because --prefix may change
-# their paths. package.cmake sets the directories source, build, bin and etc.
+# Installs the systemd units and an initial config file. This runs at install time, because --prefix may
+# change their paths. package.cmake sets the directory variables `source`, `build`, `bin` and `etc`.
 get_filename_component(prefix "${CMAKE_INSTALL_PREFIX}/" ABSOLUTE)
 cmake_path(ABSOLUTE_PATH bin BASE_DIRECTORY "${prefix}")
 if(prefix STREQUAL "/usr")

@@ -1,8 +1,8 @@
-# Most compile time goes into headers and their templates, again in each translation unit. So the units are few and
-# large, library headers are precompiled, and only the code that serves traffic is fully optimised.
-# A package is built once and run often, so all its code is optimised.
+# Most compile time is spent on headers and their templates, once per translation unit. The build therefore
+# uses a few large units, precompiles library headers, and fully optimizes only the code that serves traffic.
+# A package is built once and run often, so all of its code is optimized.
 
-# The C library checks buffer sizes. This needs optimisation, and would hide faults from the sanitizers.
+# Makes the C library check buffer sizes. This requires optimization, and would hide bugs from the sanitizers.
 set(fortify -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
 set(OUTRIDER_OPTIONS_hot -O2 ${fortify})
 set(OUTRIDER_OPTIONS_cold -Og ${fortify})
@@ -22,7 +22,8 @@ function(outrider_compile_as name kind)
     return()
   endif()
   target_compile_options(${name} PRIVATE ${OUTRIDER_OPTIONS_${kind}})
-  # The precompiled headers of clang contain the clone's path. A build without unity must find missing includes.
+  # Skip precompiled headers with clang, which stores the clone's path in them, and in non-unity builds, which
+  # must detect missing includes.
   if(NOT CMAKE_CXX_COMPILER_ID STREQUAL "GNU" OR NOT CMAKE_UNITY_BUILD)
     return()
   endif()
@@ -35,16 +36,18 @@ function(outrider_compile_as name kind)
     target_precompile_headers(${kind}_headers PRIVATE ${OUTRIDER_HEADERS} ${OUTRIDER_HEADERS_${kind}})
   endif()
   target_precompile_headers(${name} REUSE_FROM ${kind}_headers)
-  # A library's flags may differ from the header's. The compiler then reads the header's text, which is only slower.
+  # A library's flags may differ from those of the precompiled header. The compiler then falls back to the
+  # header's source, which is slower but harmless.
   target_compile_options(${name} PRIVATE -Wno-error=invalid-pch)
 endfunction()
 
-# outrider_optimised(NAME): code that loops over bytes or simulates is optimised in a sanitizer's build too.
+# outrider_optimised(NAME): optimizes a target even in sanitizer builds. Use it for simulators and for code
+# that loops over bytes.
 function(outrider_optimised name)
   target_compile_options(${name} PRIVATE $<$<CONFIG:Debug>:-O1>)
 endfunction()
 
-# outrider_subfolders(): adds each subfolder that has a CMakeLists.txt.
+# outrider_subfolders(): adds each subdirectory that has a CMakeLists.txt.
 function(outrider_subfolders)
   file(GLOB lists CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*/CMakeLists.txt)
   foreach(list ${lists})
@@ -65,11 +68,12 @@ function(outrider_sources variable pattern)
   set(${variable} ${sources} PARENT_SCOPE)
 endfunction()
 
-# outrider_layer(NAME LINKS… [COLD [PATH…]] [HOT PATH…]): a static library of every .cc in this directory, and
-# in its subdirectories that have no CMakeLists.txt. A new file needs no edit.
+# outrider_layer(NAME LINKS… [COLD [PATH…]] [HOT PATH…]): builds a static library from every .cc in this
+# directory, and in its subdirectories that have no CMakeLists.txt. New files are picked up automatically.
 #
-# Cold code does not run for each request, and is only lightly optimised. COLD names the beginnings of its paths, or
-# means the whole layer. HOT names exceptions. The hot files are one translation unit, and the cold files another.
+# Cold code does not run for each request, and is only lightly optimized. COLD lists the path prefixes of the
+# cold files; without paths, the whole layer is cold. HOT lists exceptions. The hot files form one translation
+# unit, and the cold files form another.
 function(outrider_layer name)
   cmake_parse_arguments(PARSE_ARGV 1 LAYER "" "" "COLD;HOT")
   list(JOIN LAYER_COLD "|" cold_paths)
@@ -126,7 +130,8 @@ function(outrider_schemas name)
   add_library(${name} STATIC ${sources})
   target_include_directories(${name} SYSTEM PUBLIC ${generated})
   target_compile_options(${name} PRIVATE -w)
-  # Each generated file defines the same two static names, so macros make them unique. Newer versions define others.
+  # Each generated file defines the same two static names, so macros make them unique. Newer versions of
+  # protobuf define other names.
   if(Protobuf_VERSION MATCHES "^3\\.21\\.")
     set_target_properties(${name} PROPERTIES UNITY_BUILD_UNIQUE_ID SCHEMA_ID UNITY_BUILD_CODE_BEFORE_INCLUDE [[
 #include <google/protobuf/generated_message_reflection.h>
@@ -141,7 +146,7 @@ function(outrider_schemas name)
   target_link_libraries(${name} PUBLIC protobuf::libprotobuf)
 endfunction()
 
-# Makes a text file a part of the binary. A header declares `symbol` as `extern const char* const`.
+# Embeds a text file in the binary. A header must declare `symbol` as `extern const char* const`.
 function(outrider_embed target path symbol)
   string(REGEX MATCH "(.*)::(.*)" symbol ${symbol})
   get_filename_component(path ${path} ABSOLUTE)

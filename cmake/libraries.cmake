@@ -1,5 +1,5 @@
-# Finds the compiler's requirements and all libraries. One error names everything that is missing.
-# docs/recipes/install.md has the same list for people.
+# Checks the compiler and finds all libraries. A single error lists everything that is missing.
+# docs/recipes/install.md documents the same requirements.
 include(CheckCXXSymbolExists)
 find_package(PkgConfig REQUIRED)
 find_package(Threads REQUIRED)
@@ -16,7 +16,8 @@ macro(need_module target module version)
   endif()
 endmacro()
 
-# need_package(NAME LEAST_VERSION): asks CMake. Given a version, many packages would refuse a newer major one.
+# need_package(NAME LEAST_VERSION): uses find_package. The version is compared here, because many packages
+# reject a newer major version than the one that find_package asks for.
 macro(need_package name version)
   if(NOT ${name}_FOUND)
     find_package(${name} QUIET)
@@ -57,7 +58,8 @@ need_package(spdlog 1.10)
 need_package(tomlplusplus 3.3)
 need_package(ZLIB 1.2)
 
-# Since version 22, only protobuf's own CMake package names the libraries that it needs. Debian's 3.21 has none.
+# Since version 22, only protobuf's own CMake package lists the libraries that protobuf needs. Debian's 3.21
+# does not ship that package.
 find_package(Protobuf CONFIG QUIET)
 need_package(Protobuf 3.21)
 if(NOT TARGET protobuf::protoc)
@@ -109,8 +111,8 @@ set_property(TARGET PkgConfig::HIREDIS PROPERTY INTERFACE_COMPILE_OPTIONS)
 
 set(OUTRIDER_SPDLOG spdlog::spdlog)
 if(OUTRIDER_PACKAGE OR OUTRIDER_STATIC)
-  # Debian has no static libraries of spdlog and fmt, so both are used header-only. The Debian package does the
-  # same, so that its program and the static one are linked from equal objects.
+  # Debian has no static libraries of spdlog and fmt, so both are used header-only. The Debian package does
+  # the same, so that its program and the static one are linked from the same object files.
   add_library(spdlog_headers INTERFACE)
   target_compile_definitions(spdlog_headers INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
   set(OUTRIDER_SPDLOG spdlog_headers)
@@ -118,7 +120,7 @@ endif()
 
 if(OUTRIDER_STATIC)
   add_link_options(-static-pie)
-  # This archive's name is not the library's.
+  # simdjson's static archive has a different name than its shared library.
   find_library(simdjson_archive simdjson_static REQUIRED)
   set_property(TARGET PkgConfig::SIMDJSON PROPERTY INTERFACE_LINK_LIBRARIES ${simdjson_archive})
 
@@ -128,6 +130,7 @@ if(OUTRIDER_STATIC)
   endif()
   set_property(TARGET PkgConfig::PQ PROPERTY INTERFACE_LINK_LIBRARIES
                ${libpq}/libpq.a ${libpq}/libpgcommon_shlib.a ${libpq}/libpgport_shlib.a PkgConfig::SSL)
-  # CMake does not know that libssl needs libcrypto, and Debian 13's libcrypto needs the other two. So they come last.
+  # CMake does not know that libssl needs libcrypto, or that Debian 13's libcrypto needs libzstd and libz.
+  # These three are therefore linked last.
   string(APPEND CMAKE_CXX_STANDARD_LIBRARIES " -lcrypto -lzstd -lz")
 endif()

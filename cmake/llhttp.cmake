@@ -46,7 +46,7 @@ function(compile_llhttp folder)
   add_library(llhttp STATIC ${folder}/src/api.c ${folder}/src/http.c ${folder}/src/llhttp.c)
   add_library(PkgConfig::LLHTTP ALIAS llhttp)
   target_include_directories(llhttp SYSTEM PUBLIC ${folder}/include)
-  # The library keeps outrider's hardening and sanitizers, but not its warnings.
+  # Compile llhttp with Outrider's hardening and sanitizer flags, but without its warning flags.
   get_directory_property(options COMPILE_OPTIONS)
   list(FILTER options EXCLUDE REGEX "^-W")
   set_target_properties(llhttp PROPERTIES COMPILE_OPTIONS "${options}" UNITY_BUILD OFF)

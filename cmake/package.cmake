@@ -1,7 +1,7 @@
 # The files that `cmake --install` installs, and the Debian package (scripts/lib/make-packages makes it).
 include(GNUInstallDirs)
 
-# A package must name a mail address, and the project has none.
+# A package must have a contact email address, and the project does not have one.
 set(CPACK_PACKAGE_CONTACT "The outrider authors <no-reply@outrider.invalid>")
 string(TIMESTAMP now "%a, %d %b %Y %H:%M:%S +0000" UTC)
 file(WRITE ${CMAKE_BINARY_DIR}/changelog "outrider (${PROJECT_VERSION}) unstable; urgency=medium
@@ -38,7 +38,7 @@ install(CODE "set(source \"${CMAKE_SOURCE_DIR}\")
 install(SCRIPT cmake/install_service.cmake)
 install(FILES deploy/outrider.socket DESTINATION lib/systemd/system)
 
-# The licences of the linked libraries, as Debian's packages state them.
+# The licenses of the linked libraries, as Debian's packages state them.
 string(REGEX MATCH "^[0-9]+" compiler "${CMAKE_CXX_COMPILER_VERSION}")
 set(notices "outrider contains the following libraries.\n")
 foreach(package libuv1-dev libllhttp-dev libnghttp2-dev libc-ares-dev libhiredis-dev libprotobuf-dev zlib1g-dev libxxhash-dev libssl-dev
@@ -67,6 +67,6 @@ set(CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set(CPACK_DEBIAN_PACKAGE_SECTION net)
 set(CPACK_DEBIAN_PACKAGE_SHLIBDEPS ON)  # needs dpkg-dev and file
 file(GLOB CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/deploy/debian/*)
-# The modes in the package must not depend on the umask of the clone.
+# The file modes in the package must not depend on the umask that the clone was made with.
 set(CPACK_DEBIAN_PACKAGE_CONTROL_STRICT_PERMISSION ON)
 include(CPack)

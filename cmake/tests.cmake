@@ -5,8 +5,9 @@
 #   second    second_tests         ctest -C all -L second
 #   nightly   all_tests            ctest -C all -L nightly
 #
-# A test of the first tier needs no privilege and no etcd, and passes although the machine stalls for a second.
-# The label `release` keeps a test from the sanitizers. ThreadSanitizer runs the label `threads` (target `threaded`).
+# A first-tier test must not need privileges or etcd, and must pass even if the machine stalls for a second.
+# The `release` label excludes a test from sanitizer runs. ThreadSanitizer runs the tests that have the
+# `threads` label (target `threaded`).
 include(GoogleTest)
 add_custom_target(all_tests)
 add_custom_target(second_tests)
@@ -37,18 +38,18 @@ endfunction()
 #
 #   THREADS   The code runs on more than one thread.
 #   SECOND    These tests race a real timer, or start etcd. They are NAME.second, in the second tier.
-#   LONG      These tests compute for long. Under a sanitizer they are NAME.long, which is nightly.
+#   LONG      These tests use a lot of CPU time. Under a sanitizer they are NAME.long, which is nightly.
 function(outrider_test name)
   cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "SECOND;LONG")
   outrider_sources(sources *_test.cc)
   add_executable(${name} ${sources})
   add_dependencies(unit_tests ${name})
-  # The code under test is optimised, but the tests are not. That nearly halves their compile time.
+  # The code under test is optimized, but the tests are not. That nearly halves their compile time.
   target_compile_options(${name} PRIVATE -O0)
   outrider_compile_as(${name} test)
   target_link_libraries(${name} PRIVATE ${TEST_UNPARSED_ARGUMENTS} GTest::gtest GTest::gtest_main GTest::gmock)
-  # The linker keeps the first copy of each inline function. These objects come first, so that the code under test
-  # calls its own optimised copies, as it does in the program.
+  # The linker keeps the first copy of each inline function. These objects come first, so that the code under
+  # test calls its own optimized copies, as it does in the program.
   foreach(layer IN LISTS TEST_UNPARSED_ARGUMENTS)
     if(TARGET ${layer}_hot)
       target_sources(${name} PRIVATE $<TARGET_OBJECTS:${layer}_hot>)
@@ -69,7 +70,8 @@ function(outrider_test name)
                          PROPERTIES TIMEOUT 600)
     return()
   endif()
-  # A process is costly under a sanitizer, with coverage, or in the emulator of a package. So one runs all tests.
+  # Starting a process is expensive under a sanitizer, with coverage, or in the emulator of a package build,
+  # so a single process runs all tests.
   outrider_add_test(${name} ${labels} COMMAND ${name} --gtest_filter=-${second}:${long})
   if(long)
     outrider_add_test(${name}.long nightly ${labels} COMMAND ${name} --gtest_filter=${long}-${second})

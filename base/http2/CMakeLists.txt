@@ -1,4 +1,4 @@
-# Distributions patch old versions, so the number does not tell whether CVE-2024-28182 is fixed.
+# Distributions patch old versions, so the version number does not show whether CVE-2024-28182 is fixed.
 file(STRINGS ${NGHTTP2_INCLUDEDIR}/nghttp2/nghttp2.h mended REGEX "nghttp2_option_set_max_continuations")
 if(NOT mended)
   message(FATAL_ERROR "nghttp2 is missing nghttp2_option_set_max_continuations: install its security updates, or 1.61 or newer")

@@ -1,4 +1,5 @@
-# The clock of the integration tests (clock.h). The library lives inside programs that may have their own sanitizer.
+# The virtual clock of the integration tests (clock.h). The library is preloaded into programs that may have
+# their own sanitizer runtime, so it is built without sanitizers.
 add_library(virtual_clock MODULE preload.cc)
 add_executable(timekeeper timekeeper.cc)
 target_link_libraries(virtual_clock PRIVATE ${CMAKE_DL_LIBS})

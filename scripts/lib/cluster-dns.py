@@ -1,7 +1,7 @@
 """The DNS server of scripts/cluster: cluster-dns.py ADDRESS
 
 It answers A, AAAA and SRV over UDP, from the API server's Services and EndpointSlices. KUBE_DNS_TTL is the
-time to live. With KUBE_DNS_CACHE=1 it repeats each answer for that time, also "no such name".
+time to live. With KUBE_DNS_CACHE=1 it caches each answer for that time, including "no such name".
 """
 import http.client
 import ipaddress
@@ -27,7 +27,7 @@ services, slices, cache = {}, {}, {}
 
 
 def follow(path, objects):
-    """Keeps `objects` equal to a collection. Without the API server they stay as they are."""
+    """Keeps `objects` in sync with an API collection. They stay unchanged while the API server is down."""
     url, token = ((DIRECTORY / name).read_text().strip() for name in ("url", "token"))
     tls = ssl.create_default_context(cafile=DIRECTORY / "ca.crt")
 

@@ -1,13 +1,13 @@
-# What scripts/demo, scripts/test and scripts/package share to work with Docker or Podman.
-# It runs on the user's own system, which may be macOS: so it uses POSIX sh, and no GNU option.
+# Docker and Podman helpers for scripts/demo, scripts/test and scripts/package. This file runs on the user's
+# own system, which may be macOS, so it uses only POSIX sh and avoids GNU options.
 #
-# Sources reach a container through the Dockerfile's COPY, never through a mount. So SELinux labels, the
-# owners of files under a rootless engine, and the shared directories of a virtual machine do not matter.
+# Sources reach a container through the Dockerfile's COPY, never through a mount. This avoids problems with
+# SELinux labels, file ownership under a rootless engine, and the shared directories of a virtual machine.
 # shellcheck shell=sh
 
 say() { printf '%s: %s\n' "${0##*/}" "$*" >&2; }
 
-# has_programs PROGRAM…: says which one is missing.
+# has_programs PROGRAM…: fails, and prints the program's name, if one of them is missing.
 has_programs() {
     for program; do
         command -v "$program" >/dev/null && continue
@@ -16,7 +16,7 @@ has_programs() {
     done
 }
 
-# Returns whether this system has the compiler and all libraries. CMake knows the list, so it is asked.
+# Returns whether this system has the compiler and all libraries, by running CMake's configure step.
 can_build() {
     has_programs cmake ninja pkg-config || return 1
     probe=$(mktemp -d)
@@ -27,7 +27,8 @@ can_build() {
     return $status
 }
 
-# Returns whether this system can also run the first tier of the tests. Without PostgreSQL, its tests are skipped.
+# Returns whether this system can also run the first tier of tests. PostgreSQL is optional: its tests are
+# skipped if it is missing.
 can_test() {
     can_build && has_programs python3 curl openssl redis-server setpriv || return 1
     modules="cryptography, grpc, h2, jsonschema, psycopg2, pytest_timeout, tomllib, xdist, yaml"
@@ -38,7 +39,8 @@ can_test() {
 
 has_engine() { docker info >/dev/null 2>&1 || podman info >/dev/null 2>&1; }
 
-# Returns whether to install packages. Ubuntu's are less tested than the container's, so an engine is preferred to them.
+# Returns whether to install packages. Ubuntu's packages are less tested than the container's, so on Ubuntu a
+# container engine is preferred if there is one.
 wants_setup() {
     case $(scripts/setup supported 2>/dev/null) in
         debian) return 0 ;;
@@ -47,9 +49,9 @@ wants_setup() {
     esac
 }
 
-# wants_container build|test: installs what is missing, if it can, and returns whether to work in a container instead.
-# That is so if the user chose an engine, or if something is still missing.
-# Sets OUTRIDER_SKIP_SETUP on a system that gets no packages.
+# wants_container build|test: installs missing dependencies if it can, and returns whether to use a container
+# instead. A container is used if the user chose an engine, or if a dependency is still missing. Sets
+# OUTRIDER_SKIP_SETUP if packages should not be installed on this system.
 wants_container() {
     [ -z "${OUTRIDER_ENGINE:-}" ] || return 0
     [ -z "${OUTRIDER_SKIP_SETUP:-}" ] || return 1
@@ -65,8 +67,8 @@ wants_container() {
     build_by_hand="or run \`scripts/setup $1\` as root, and no container is needed"
 }
 
-# find_engine ALTERNATIVE: sets `engine` to the first one that responds, or exits with advice.
-# Docker's client is often installed while its engine is stopped or closed to this user.
+# find_engine ALTERNATIVE: sets `engine` to the first engine that responds, or exits with advice. Docker's
+# client is often installed while its daemon is stopped or inaccessible to this user.
 find_engine() {
     advice="${OUTRIDER_ENGINE:-Docker or Podman} is needed on this system; install it, and try again"
     for engine in ${OUTRIDER_ENGINE:-docker podman}; do
@@ -96,8 +98,9 @@ build_stage() {
     "$engine" build --target "$stage" --tag "$image" "$@" . >&2
 }
 
-# run_container OPTION… IMAGE -- COMMAND…: replaces this shell. The engine passes Ctrl-C and SIGTERM on to tini,
-# which signals the whole command and reaps orphans. The engine's own --init needs a program that Podman may lack.
+# run_container OPTION… IMAGE -- COMMAND…: replaces this shell. The engine passes Ctrl-C and SIGTERM on to
+# tini, which signals the whole command and reaps orphans. The engine's own --init needs a program that may be
+# missing with Podman.
 run_container() {
     if [ -t 0 ] && [ -t 1 ]; then set -- --interactive --tty "$@"; fi
     exec "$engine" run --rm --entrypoint tini --env TINI_KILL_PROCESS_GROUP=1 "$@"

@@ -1,4 +1,4 @@
-"""Lets mkdocs build pages that are written to be read in a repository browser. It needs mkdocs 1.4."""
+"""Lets mkdocs build pages that were written for a repository browser. Requires mkdocs 1.4."""
 import html
 import pathlib
 import posixpath

@@ -4,7 +4,7 @@ cores=${OUTRIDER_TEST_JOBS:-$(nproc)}
 launcher=
 ctest_order=
 
-# OUTRIDER_SEED repeats the order of the integration tests. Each unit test has a process of its own.
+# OUTRIDER_SEED reproduces the order of the integration tests. Each unit test runs in its own process.
 shuffle_tests() {
     ctest_order=--schedule-random
     export OUTRIDER_SEED="${OUTRIDER_SEED:-$(date +%s)}" PYTEST_ADDOPTS="--shuffle ${PYTEST_ADDOPTS:-}"
@@ -20,7 +20,7 @@ run_pytest() { # PRESET ARGUMENT…
     OUTRIDER_BIN=$program $launcher scripts/lib/pytest "$@"
 }
 
-# Both halves always run, so one failure hides no other.
+# The integration tests run even if unit tests fail, so that one failure does not hide others.
 first_tier() (
     reports=$PWD/build/release/Testing
     rm -f "$reports/unit.xml" "$reports/integration.xml"
@@ -30,8 +30,8 @@ first_tier() (
     scripts/lib/summary "$reports/unit.xml" $unit "$reports/integration.xml" $integration
 )
 
-# The integration tests often wait, and the simulators get the CPU time that they leave.
-# Tests on the machine's clock can starve, so fewer of them run at once.
+# The integration tests spend much of their time waiting, so the simulators run beside them at low priority.
+# Tests that use the real clock can be starved of CPU time, so fewer of them run at once.
 second_tier() (
     status=0
     run_ctest release -C all -L second -E '^sim_' || status=$?
@@ -44,7 +44,7 @@ second_tier() (
     return $status
 )
 
-# Figures need a quiet machine, so one test runs at a time.
+# Measurements need a quiet machine, so only one test runs at a time.
 nightly_tier() (
     status=0
     run_ctest release -C all -L nightly || status=$?

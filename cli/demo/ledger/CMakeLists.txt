@@ -1,2 +1,3 @@
-# outrider ledger: the application of the demonstration and of the integration tests. Its core logic uses no sockets.
+# outrider ledger: the sample service for the demo and the integration tests. Its core logic does not use
+# sockets.
 outrider_layer(outrider_ledger outrider_http2 nlohmann_json::nlohmann_json CLI11::CLI11 COLD)
