@@ -59,8 +59,7 @@ void repair_records(std::string& bytes) {
     const auto header = at<std::uint64_t>(bytes, 40);
     std::size_t offset = kSegmentHeaderBytes;
     for (int i = 0; i < 64 && bytes.size() - offset >= kRecordHeaderBytes; ++i) {
-        const std::size_t length =
-            at<std::uint32_t>(bytes, offset + 4) & 0xffff;  // keeps lengths small enough
+        const std::size_t length = at<std::uint32_t>(bytes, offset + 4) & 0xffff;  // larger ones rarely fit
         put<std::uint16_t>(bytes, offset + 4, static_cast<std::uint16_t>(length));
         bytes[offset + 6] = 0;
         const std::size_t total = record_bytes(length);
