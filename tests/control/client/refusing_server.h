@@ -57,7 +57,7 @@ class RefusingServer {
     bool over_ = false;
     int requests_ = 0;
 
-    // The server's threads use the other members, so it is declared last and stops first.
+    // Declared last so that it stops first: its threads use the other members.
     ScriptedServer server_;
 };
 

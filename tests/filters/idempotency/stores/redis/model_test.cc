@@ -1,6 +1,6 @@
-// Compares the transactions with rules/table.cc. Random sequences on a few keys, under a test clock, must
-// give the same results and leave the same state. The table never restores a claim, so that has tests of its
-// own.
+// Compares the Redis transactions with rules/table.cc. Random operations on a few keys, under a test clock,
+// must give the same results and leave the same state in both. The table never restores a claim, so restoring
+// has separate tests.
 #include <map>
 #include <set>
 
@@ -21,8 +21,8 @@ std::int64_t micros_at(Instant at) {
            std::chrono::duration_cast<std::chrono::microseconds>(at.time_since_epoch()).count();
 }
 
-// This precedes each script. It replaces the expiry of Redis with a sorted set and the test's clock, and is
-// as strict as some hosted servers.
+// This code is prepended to each script. It replaces Redis's key expiry with a sorted set and the test's
+// clock, and is as strict as some hosted servers.
 constexpr std::string_view kTestClock = R"lua(
 local real = redis.call
 local now = tonumber(real('GET', 'now'))
@@ -210,14 +210,14 @@ class Comparison {
         }
     }
 
-    // Returns mostly the last owner, which may have reported already, and at times a former one.
+    // Usually returns the latest owner, which may already have reported, and sometimes an earlier one.
     const Granted* pick_owner(std::size_t number) {
         const std::vector<Granted>& owners = owners_[number];
         if (owners.empty()) return nullptr;
         return random_.below(4) == 0 ? &owners[random_.below(owners.size())] : &owners.back();
     }
 
-    // The table never loses a claim. With this age the scripts restore none.
+    // The table never loses a claim, so use an age at which the scripts do not restore claims either.
     static constexpr Duration kAge = std::chrono::hours(1);
 
     void renews(std::size_t number) {
@@ -306,7 +306,7 @@ class Comparison {
         }
     }
 
-    // A listing reads each member of the set, so an expired key may remain there.
+    // An expired key may remain in the set, because a listing reads each member anyway.
     void lists() {
         for (std::size_t i = 0; i < owners_.size(); ++i) {
             if (phase_of(i) == KeyPhase::kAbsent) continue;
@@ -341,7 +341,7 @@ TEST(RedisModel, TransactionsMatchThePolicy) {
         EXPECT_GT(times, 20u) << outcome << " hardly occurred";
 }
 
-// The operation's entry names a key that is gone, so each claim reads, decides and swaps.
+// The operation's entry refers to a key that no longer exists, so each claim has to read, decide and swap.
 TEST(RedisModel, InterleavedClaimsOfOneOperationHaveOneWinner) {
     const RedisServer server;
     Scripts redis(server);
@@ -366,7 +366,7 @@ TEST(RedisModel, InterleavedClaimsOfOneOperationHaveOneWinner) {
     }
 }
 
-// One claim, whose owner's commands arrive late.
+// Sets up one claim whose owner's commands arrive late.
 class RedisLateCommands : public ::testing::Test {
   protected:
     RedisLateCommands() { redis.claim(claim); }
