@@ -272,6 +272,7 @@ def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(se
         status(400 if exchange.request.one("authorization") == b"Bearer typo" else 201)(exchange)
 
     install_schema_of("0.9", server)
+    (old_claim,), = server.sql("SELECT pg_get_functiondef('outrider.claim'::regproc)")
     rejected, executed = str(uuid.uuid4()), str(uuid.uuid4())
     with PgBouncer(server) if pooled else contextlib.nullcontext(server) as address, \
             sidecar_on(address.url(), script, {"on_unknown": "fence"}) as sidecar:
@@ -282,6 +283,9 @@ def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(se
         assert post_as(sidecar, rejected, "typo", body=b"corrected").status == 400
         problem_of(post_as(sidecar, executed, "new token", body=b"changed"), 409, "other-credentials")
         wait_until(lambda: not has_alert(), DEADLINE, "the end of the alert", 0.2)
+        # An old replica's migration may apply its schema again, which leaves the newer functions in place.
+        server.sql(old_claim)
+        wait_until(has_alert, DEADLINE, "the alert's return", 0.2)
 
 
 def test_each_batch_shortens_the_servers_tcp_timers(server):

@@ -281,7 +281,7 @@ void Archive::shrink_to(std::uint64_t bytes_max, Instant claimed_by) {
 }
 
 Result<void> Archive::forget(const Digest& key, Instant now) {
-    const auto found = find(key, now);
+    const auto found = find(key, now, kByKey, Search::kAll);
     if (!found) return found.error();
 
     // A pack whose write failed may have the key, and must not come back after a crash.

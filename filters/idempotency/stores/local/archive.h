@@ -12,7 +12,7 @@
 // Invariants
 //   * A key's entry in the table hides its archived rejections, and so does a later entry in the archive. If
 //     the correction is released, the rejection counts again, which is safe because neither took effect.
-//   * An entry that is not a rejection is never hidden by a rejection, whatever their times say.
+//   * A request reads only the newest packs that have its key, however often that key was corrected.
 //
 // The archive has its own clock, which never jumps. A jump of the wall clock changes only the offset between
 // the two.
@@ -144,10 +144,14 @@ class Archive {
     // Returns true if result_for() would read the disk.
     bool may_have(const KeyedRequest& request) const;
 
-    // Returns the live entries of a key, or with kByOperation those of an operation. A key has several
-    // entries after a correction or a failure, and the first one is its current state. Fails if the archive
-    // is not loaded, or a pack cannot be read.
-    Result<std::vector<ArchivedKey>> find(const Digest& digest, Instant now, PackSection section = kByKey);
+    // Says whether find() also reads the packs that can have only replaced entries of a key.
+    enum class Search : bool { kNewest, kAll };
+
+    // Returns live entries of a key, or with kByOperation those of an operation. A key has several entries
+    // after a correction or a failure, and the first one is its current state. Fails if the archive is not
+    // loaded, or a pack cannot be read.
+    Result<std::vector<ArchivedKey>> find(const Digest& digest, Instant now, PackSection section = kByKey,
+                                          Search search = Search::kNewest);
 
     // Returns the cursor with which list() begins, or an empty string if there is nothing to list.
     std::string first_cursor() const;

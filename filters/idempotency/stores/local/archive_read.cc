@@ -103,11 +103,22 @@ bool Archive::may_have(const KeyedRequest& request) const {
     return loaded_ && (listed(kByKey, request.key) || listed(kByOperation, request.operation));
 }
 
-Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now, PackSection section) {
+Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now, PackSection section,
+                                               Search search) {
     if (!loaded_) return Error{problem_};
     std::vector<ArchivedKey> found;
     const std::uint64_t hash = index_hash(head_.salt, section, digest.raw());
-    for (const std::uint64_t pack_id : filter_.candidates(hash)) {
+    const auto last_claim_of = [this](std::uint64_t id) {
+        return instant_of(packs_.at(id).summary.last_claim);
+    };
+    auto candidates = filter_.candidates(hash);
+    std::ranges::sort(candidates, std::greater(), last_claim_of);
+
+    // Any client can leave a rejection of one key in every pack, so the search stops before the older packs.
+    // The margin covers two copies of one entry, whose times differ slightly after a restart.
+    Instant replaced_before = Instant::min();
+    for (const std::uint64_t pack_id : candidates) {
+        if (search == Search::kNewest && last_claim_of(pack_id) < replaced_before) break;
         const auto offsets = offsets_in(pack_id, section, hash);
         if (!offsets) return offsets.error();
         for (const std::uint64_t offset : *offsets) {
@@ -118,6 +129,7 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
             // The index holds only hashes, which may collide.
             const Digest& stored = section == kByKey ? key->id : key->state.operation;
             if (stored != digest) continue;
+            replaced_before = std::max(replaced_before, key->state.claimed - 2 * kClockStep);
             // A failure can leave several entries for one key. Callers use the first entry, so one that can
             // be replayed goes to the front.
             const auto place = key->response ? found.begin() : found.end();

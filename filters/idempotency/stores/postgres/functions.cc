@@ -319,11 +319,13 @@ Result<Resolved> read_resolve(const Rows& rows) {
     return Error{"an open transaction is changing this key; check the key again"};
 }
 
-// The schemas since 0.5 have the same version, so the newest function identifies the current one.
+// The schemas since 0.5 have the same version. Applying an earlier one again replaces claim() but drops
+// nothing, so only the source of claim() identifies the current schema.
 Statement call_survey() {
     return Statement(
         "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "
-        "to_regprocedure('outrider.target_of(bytea)') IS NULL, "
+        "NOT EXISTS (SELECT FROM pg_proc WHERE proname = 'claim' AND pronamespace = 'outrider'::regnamespace "
+        "AND strpos(prosrc, 'outrider.exclusive_template') > 0), "
         "store.identity, store.created, current_database()::text, "
         "(date_part('epoch', started) * 1000000)::bigint "
         "FROM pg_postmaster_start_time() started LEFT JOIN outrider.identity() store ON true");

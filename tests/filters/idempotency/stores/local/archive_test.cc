@@ -235,6 +235,25 @@ TEST_F(ArchivedCorrection, TheLatestOutcomeReplacesEachEarlierRejection) {
     EXPECT_NE(result_in<OtherCredentials>(send(3, kKey + 1)), nullptr);
 }
 
+TEST_F(ArchivedCorrection, OnlyAForcedResolutionReadsThePacksOfReplacedRejections) {
+    execute(1, 400);
+    archive();
+    const std::string first_pack = pack_of(0) + ".keys";
+    for (std::uint64_t body = 2; body < 5; ++body) {
+        archive();
+        store_.time += 1min;
+        execute(body, 400);
+    }
+    archive();
+
+    const std::size_t entry = disk_.read(first_pack).find("corrected");
+    flip(first_pack, entry);
+    EXPECT_EQ(replayed_status(4), 400);
+    flip(first_pack, entry);
+    ASSERT_EQ(resolve(kKey, Resolution::kForceNotExecuted).value(), Resolved::kResolved);
+    EXPECT_EQ(store_.engine->inspect(digest(kKey))->phase, KeyPhase::kAbsent);
+}
+
 TEST_F(ArchivedCorrection, IsRefusedWhileAnotherKeyHoldsItsOperation) {
     execute(1, 400);
     archive();
