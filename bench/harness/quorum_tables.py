@@ -1,4 +1,4 @@
-"""Prints the records of bench/quorum, and a summary with the ratios to the best etcd variant."""
+"""Prints the records of bench/control-plane, and a summary with the ratios to the best etcd variant."""
 
 import statistics
 

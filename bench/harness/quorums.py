@@ -1,4 +1,4 @@
-"""The clusters of bench/quorum: three nodes each of outrider's control plane and of Debian's etcd-server, on
+"""The clusters of bench/control-plane: three nodes each of outrider's control plane and of Debian's etcd-server, on
 loopback."""
 
 import contextlib

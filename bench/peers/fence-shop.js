@@ -1,4 +1,4 @@
-// The service of bench/fence for Node: the shop of the audit, in Express.
+// The service of bench/exactly-once for Node: the shop of the audit, in Express.
 // MIDDLEWARE=memory or postgres adds express-idempotency.
 const express = require('express')
 const { pool, pay, listen } = require('../../integration/harness/payments/audited_shop.js')

@@ -40,7 +40,7 @@ constexpr std::array kScenes{
     Scene{.name = "fleet",
           .story =
               "A three-node control plane rolls out a good config version and a bad one, and is then killed.",
-          .files = "examples/fleet.toml, examples/control/quorum.toml",
+          .files = "examples/fleet.toml, examples/control/node.toml",
           .show = show_fleet},
 };
 

@@ -57,7 +57,7 @@ Fleet::Fleet(Stage& stage, const FleetPorts& wanted) : stage_(stage) {
 }
 
 void Fleet::start_quorum(Port wanted_page_port) {
-    const std::string file = stage_.write_file("quorum.toml", kQuorumExample);
+    const std::string file = stage_.write_file("node.toml", kQuorumExample);
     Variables variables;
     for (int i = 0; i < kQuorumNodes; ++i) {
         node_admin_ports_.push_back(stage_.reserve_port(i == 0 ? wanted_page_port : Port{0}));

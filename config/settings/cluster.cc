@@ -123,8 +123,8 @@ void describe(FieldVisitor& v, LimitSettings& s) {
                 "counts toward the route's `timeout`, and `max_pending` limits how many requests wait. To "
                 "hide restarts, set it longer than your service takes to start, if your clients wait that "
                 "long. With `\"0s\"`, requests get 503 immediately, and a listener that serves only your "
-                "service [closes its port](../recipes/replicas.md) while the service's port is closed. With "
-                "`panic_percent`, it has no effect unless the cluster has no endpoints at all."});
+                "service [closes its port](../guides/client-failover.md) while the service's port is closed. "
+                "With `panic_percent`, it has no effect unless the cluster has no endpoints at all."});
 }
 
 void describe(FieldVisitor& v, ChannelSettings& s) {
@@ -166,7 +166,7 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                 "[refreshed every 5 s](../explanations/resilience.md#dns-resolution). `kubernetes:` uses the "
                 "ready "
                 "pods of a [Kubernetes "
-                "Service](../recipes/kubernetes.md#call-another-service-with-service-discovery). "
+                "Service](../guides/kubernetes.md#call-another-service-with-service-discovery). "
                 "`registry:` and `gossip:` use the ready sidecars of a service, and require `[control]` and "
                 "`[gossip]` respectively."});
     v.field(
@@ -210,7 +210,7 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
          .doc = "How long the upstream may stay silent while Outrider waits for a response, or "
                 "may go without reading any of the request. When it expires, the client gets "
                 "504, or the response is aborted if it has already started. `\"0s\"` disables "
-                "it. The default does not apply to [gRPC calls](../recipes/grpc.md#timeouts-and-deadlines)."},
+                "it. The default does not apply to [gRPC calls](../guides/grpc.md#timeouts-and-deadlines)."},
         Range<Duration>{0s, 24h});
     v.field("idle_timeout", s.idle_timeout, {1ms, 24h},
             {.doc = "How long an idle upstream connection stays open. Keep it below the upstream's own "
@@ -227,7 +227,7 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                 "clusters of identical endpoints. Keep 0 if using a bad endpoint is worse than using none."});
     v.field("tls", s.tls, kTlsModes,
             {.values = "`off`, `mutual`, `public`",
-             .doc = "Whether to connect with [TLS](../recipes/tls.md). `mutual` (mTLS) trusts `ca` and "
+             .doc = "Whether to connect with [TLS](../guides/tls.md). `mutual` (mTLS) trusts `ca` and "
                     "presents this sidecar's certificate. `public` trusts the system's root certificates. "
                     "With `public`, if the client's `Host` is `localhost` or an IP address, Outrider "
                     "replaces it with the endpoint's name."});

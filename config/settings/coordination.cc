@@ -37,14 +37,15 @@ void describe(FieldVisitor& v, QuorumSettings& s) {
             .values = "secrets of 32 to 256 characters",
             .secret = true,
             .or_string = true,
-            .doc = "The [control plane's secret](quorum.md#the-secret), as a string or a list. Each "
+            .doc = "The [control plane's secret](control-plane.md#the-secret), as a string or a list. Each "
                    "control-plane node must know one of the listed secrets."});
-    v.field("tls", s.tls, kControlTlsModes,
-            {.unset = "`\"secret\"` if `secret` is set, otherwise `\"off\"`",
-             .doc = "How to encrypt connections. `secret` uses [TLS with a key derived from the "
-                    "secret](quorum.md#encryption-with-the-secret), and needs no certificates. `mutual` "
-                    "([mTLS](../recipes/quorum-tls.md)) trusts `tls.ca` and presents this sidecar's "
-                    "certificate. `public` trusts the system's root certificates. `off` uses plain text."});
+    v.field(
+        "tls", s.tls, kControlTlsModes,
+        {.unset = "`\"secret\"` if `secret` is set, otherwise `\"off\"`",
+         .doc = "How to encrypt connections. `secret` uses [TLS with a key derived from the "
+                "secret](control-plane.md#encryption-with-the-secret), and needs no certificates. `mutual` "
+                "([mTLS](../guides/control-plane-tls.md)) trusts `tls.ca` and presents this sidecar's "
+                "certificate. `public` trusts the system's root certificates. `off` uses plain text."});
     v.field("server_name", s.server_name, tls::parse_server_name,
             {.unset = "each endpoint's host",
              .values = "a DNS name, IP address or SPIFFE ID",
@@ -82,7 +83,7 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
                    "updates](leadership.md#changing-a-running-group)."});
     v.field("standby", s.standby, kStandbys,
             {.doc = "With `hot`, your service runs on every replica. With `cold`, it runs only on the "
-                    "leader, as a singleton under [`outrider exec`](../recipes/exec.md)."});
+                    "leader, as a singleton under [`outrider exec`](../guides/exec.md)."});
     v.field(
         "lease", s.lease, {1s, 5min},
         {.unset = "`\"5s\"`, or `\"15s\"` with `backend = \"kubernetes\"`",

@@ -44,7 +44,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.list(
         "key", s.key, parse_key_part, {1, 4},
         {.values = "sources: `header:NAME`, `query:NAME`, `json:POINTER`",
-         .doc = "[Where to read the idempotency key](../recipes/webhooks.md#configure-the-event-id). Several "
+         .doc = "[Where to read the idempotency key](../guides/webhooks.md#configure-the-event-id). Several "
                 "values are combined into one key, and each must be 1 to 255 bytes long. `json:/id` is a "
                 "JSON pointer (RFC 6901) to a string or number in the body. `Host` and message framing "
                 "headers are not allowed."});
@@ -55,9 +55,9 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
                     "[\"header:NAME\"]`."});
     v.field("mode", s.mode, kKeyModes,
             {.doc = "How Outrider recognizes duplicates. `request` is for clients that retry a request byte "
-                    "for byte. [`webhook`](../recipes/webhooks.md) compares neither credentials nor bodies, "
+                    "for byte. [`webhook`](../guides/webhooks.md) compares neither credentials nor bodies, "
                     "keeps a key only after a 2xx response, and replays only the status. "
-                    "[`content`](../recipes/double-clicks.md) adds content-based deduplication: a POST "
+                    "[`content`](../guides/double-clicks.md) adds content-based deduplication: a POST "
                     "without an idempotency key is identified by its content."});
     v.field("require", s.require,
             {.doc = "With `true`, a request without an idempotency key gets 400. With `false`, it is "
@@ -90,7 +90,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
              "Headers that [appear to identify an "
              "account](config-idempotency.md#headers-that-identify-a-caller), but change between a request "
              "and its retry. With `mode = \"content\"`, also any other headers that [may differ between "
-             "duplicates](../explanations/equal-requests.md), such as a client's attempt counter. Your "
+             "duplicates](../explanations/request-comparison.md), such as a client's attempt counter. Your "
              "service still receives them. Credentials, `Host` and `Content-Type` cannot be ignored."});
     v.field(
         "window", s.window, kKeyWindowRange,
@@ -246,7 +246,7 @@ void describe(FieldVisitor& v, StoreSettings& s) {
         "wait_replicas", s.wait_replicas, {0, 16},
         {.shown = redis,
          .doc = "Only for `redis`. Outrider forwards a request only after this many [Redis "
-                "replicas](../recipes/idempotency-redis.md#redis-replication) have its key. If fewer confirm "
+                "replicas](../guides/idempotency-redis.md#redis-replication) have its key. If fewer confirm "
                 "within "
                 "`operation_timeout`, that counts as a store failure, and the route's `on_store_error` "
                 "applies. With two replicas, use 1, so that new keys are still accepted after a failover."});
@@ -282,7 +282,7 @@ void describe(FieldVisitor& v, StoreSettings& s) {
                 "keys and responses there; a `log` store keeps an index and the newest keys. The default is "
                 "lower if the process has a [memory "
                 "limit](../explanations/limits.md#how-the-memory-limit-is-divided). See "
-                "[how to size a store](../recipes/idempotency-keys.md#size-the-key-store), which "
+                "[how to size a store](../guides/idempotency-keys.md#size-the-key-store), which "
                 "also explains what a full store evicts."});
     v.field("max_waiting", s.max_waiting, {0, 1'000'000},
             {.doc = "The maximum number of duplicates, across the whole process, that may wait for their "

@@ -32,7 +32,7 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
                              "of the request body for this long gets 408, and a client that reads none of a "
                              "pending response is disconnected. The timeout drops to 10 s while the memory "
                              "budget or the cluster's `limits` are keeping other requests out. The default "
-                             "does not apply to [gRPC calls](../recipes/grpc.md#timeouts-and-deadlines)."},
+                             "does not apply to [gRPC calls](../guides/grpc.md#timeouts-and-deadlines)."},
                      kClientTimeout);
     v.optional_field(
         "min_body_rate", s.min_body_rate,
@@ -101,7 +101,7 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
                 "response only if that response starts within 1 s, because a half-close looks the same as a "
                 "[client that has given up](../explanations/http.md#client-disconnects)."});
     v.field("tls", s.tls, kTlsModes,
-            {.doc = "Whether clients connect with [TLS](../recipes/tls.md). `mutual` requires a client "
+            {.doc = "Whether clients connect with [TLS](../guides/tls.md). `mutual` requires a client "
                     "certificate (mTLS). `optional` also accepts plain text, for use while you migrate to "
                     "mTLS. `public` is TLS without a client certificate."});
 }

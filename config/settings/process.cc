@@ -85,7 +85,7 @@ void describe(FieldVisitor& v, DrainSettings& s) {
             {.doc = "How long the sidecar keeps accepting requests after `SIGTERM`. During this time, "
                     "`/ready` returns 503 so that load balancers stop sending traffic. Too short a delay "
                     "loses requests; a longer one only slows down the shutdown. With [socket "
-                    "activation](../recipes/systemd.md#zero-downtime-restarts-with-socket-activation), there "
+                    "activation](../guides/systemd.md#zero-downtime-restarts-with-socket-activation), there "
                     "is no delay."});
     v.field("timeout", s.timeout, {0s, 24h},
             {.doc = "How long in-flight requests may take to finish after the delay, before they are "

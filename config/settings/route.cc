@@ -207,7 +207,7 @@ void describe(FieldVisitor& v, RouteSettings& s) {
                     "that. If the upstream ignores idempotency keys, a resent request is executed twice."});
     v.field("observe_duplicates", s.observe_duplicates,
             {.shown = !s.clusters.empty(),
-             .doc = "Counts [duplicate requests](../recipes/duplicates.md): POST and PATCH requests that "
+             .doc = "Counts [duplicate requests](../guides/duplicates.md): POST and PATCH requests that "
                     "reach your service more than once, and other writes that repeat an idempotency key. "
                     "Counting does not change, delay or store requests. It is always on for a route with "
                     "content-based deduplication. Requires a cluster."});

@@ -1,6 +1,6 @@
 """Unchanged servers that take many items in one call, for test_batch_servers.py and bench/batch.
 
-Each server has a guide in docs/recipes/, and the sidecar's configuration is read from that page. Items are
+Each server has a guide in docs/guides/, and the sidecar's configuration is read from that page. Items are
 numbered, so that a caller can tell whose result it got and how often a row was stored.
 
 The servers keep their defaults, except for addresses, directories and usage reports. This module uses only
@@ -16,7 +16,7 @@ import subprocess
 import urllib.parse
 
 HERE = pathlib.Path(__file__).resolve().parent
-RECIPES = HERE.parents[1] / "docs" / "recipes"
+RECIPES = HERE.parents[1] / "docs" / "guides"
 RECIPE_PORT = 8080
 # scripts/setup installs MLflow and llama.cpp from conda-forge into this directory.
 MODELS = "/usr/local/lib/outrider-tests/models/bin"

@@ -1,4 +1,4 @@
-"""Follows a guide of docs/recipes/ as it is written, with its own ports, in namespaces of the test.
+"""Follows a guide of docs/guides/ as it is written, with its own ports, in namespaces of the test.
 
 Each section of servers.md gives the outrider command and two shell blocks, which start and restart
 the server. Every other block begins with a comment that names a file, and is appended to that file.
@@ -18,7 +18,7 @@ from harness.built import PROGRAM
 from harness.sidecar import ask, namespace_or_skip, wait_until
 from harness.wire import RawClient
 
-SERVERS = DOCS / "recipes/servers.md"
+SERVERS = DOCS / "guides/servers.md"
 SIDECAR_PORT = 8080
 STRANGER = "192.0.2.9"
 PATIENCE = 60
@@ -61,7 +61,7 @@ class Terminal(Process):
 
 def configuration(name, replacements):
     """Returns the first TOML block of a guide. Each text to replace must occur in it."""
-    text = re.search(r"^```toml\n(.*?)^```", (DOCS / "recipes" / f"{name}.md").read_text(), re.S | re.M)[1]
+    text = re.search(r"^```toml\n(.*?)^```", (DOCS / "guides" / f"{name}.md").read_text(), re.S | re.M)[1]
     for old, new in replacements.items():
         assert old in text, f"the recipe {name} has no {old}"
         text = text.replace(old, new)

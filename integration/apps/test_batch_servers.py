@@ -1,4 +1,4 @@
-"""Batching in front of unchanged servers, each with the configuration of its guide in docs/recipes/."""
+"""Batching in front of unchanged servers, each with the configuration of its guide in docs/guides/."""
 import concurrent.futures
 import contextlib
 import gzip

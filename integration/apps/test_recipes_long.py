@@ -1,4 +1,4 @@
-"""The guides of docs/recipes/ that test_recipes.py leaves out."""
+"""The guides of docs/guides/ that test_recipes.py leaves out."""
 import pytest
 
 from apps import recipes

@@ -1,4 +1,4 @@
-"""TLS for the control plane: its API, its peers, `ctl`, sidecars and operators (docs/recipes/tls.md)."""
+"""TLS for the control plane: its API, its peers, `ctl`, sidecars and operators (docs/guides/tls.md)."""
 import contextlib
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Follows docs/recipes/quorum*.md as they are written, with their own addresses, ports and paths.
+"""Follows docs/guides/control-plane*.md as they are written, with their own addresses, ports and paths.
 
 Each machine has its own network, /var/lib and /run. kubernetes/test_quorum_repairs.py has the other sections.
 """
@@ -20,7 +20,7 @@ from harness.sidecar import namespace_or_skip, wait_until
 
 pytestmark = [pytest.mark.needs("namespaces", "curl"), pytest.mark.unsanitized]
 
-RUN = Section("quorum", "Start three nodes")
+RUN = Section("control-plane", "Start three nodes")
 START, STATUS, PUT = RUN.commands
 DOMAIN = "spiffe://cluster.local/ns"
 
@@ -135,7 +135,7 @@ def machines(new_machine):
 
 
 def add(machine, through):
-    recipe = Section("quorum-nodes", "Add a node")
+    recipe = Section("control-plane-nodes", "Add a node")
     command, show = recipe.commands
     through.run(command.replace("10.0.0.4", machine.address))
     assert "learner" in through.run(show)
@@ -145,7 +145,7 @@ def add(machine, through):
 
 
 def restore(machines, source):
-    ask, chown = Section("quorum-backup", "Restore a backup").commands
+    ask, chown = Section("control-plane-backup", "Restore a backup").commands
     backup = source.path("backup.snap").read_bytes()
     for machine in machines:
         machine.kill()
@@ -163,7 +163,7 @@ def restore(machines, source):
 
 def test_move_a_node_and_add_one(machines, new_machine):
     first, second, old = machines
-    recipe, new = Section("quorum-nodes", "Move a node to a new address"), new_machine(9)
+    recipe, new = Section("control-plane-nodes", "Move a node to a new address"), new_machine(9)
     old.halt()
     (update,) = recipe.commands
     first.run(update)
@@ -182,7 +182,7 @@ def test_move_a_node_and_add_one(machines, new_machine):
 
 
 def test_move_the_only_node(new_machine):
-    recipe, old, new = Section("quorum-nodes", "Move a node to a new address"), new_machine(3), new_machine(9)
+    recipe, old, new = Section("control-plane-nodes", "Move a node to a new address"), new_machine(3), new_machine(9)
     for machine in old, new:
         machine.control.update(name="core-2", peers={"core-2": f"{machine.address}:2380"})
     start_all(old)
@@ -197,7 +197,7 @@ def test_move_the_only_node(new_machine):
 
 def test_repair_and_replace_a_node_that_does_not_start(machines):
     first, _, broken = machines
-    table = Section("quorum-nodes", "Troubleshooting: a node does not start")
+    table = Section("control-plane-nodes", "Troubleshooting: a node does not start")
     broken.halt()
     (broken.data / "peers").write_text("damaged")
     assert table.says("peers: its length or its checksum is wrong") in broken.refusal()
@@ -208,21 +208,21 @@ def test_repair_and_replace_a_node_that_does_not_start(machines):
     shutil.rmtree(broken.data)
     broken.start().wait_for_log(table.says("already had data"))
     broken.kill()
-    (remove,) = Section("quorum-nodes", "Replace a node").commands
+    (remove,) = Section("control-plane-nodes", "Replace a node").commands
     first.run(remove)
     add(broken, first)
     assert_whole(*machines)
 
 
 def test_move_the_data_then_back_up_and_restore(machines):
-    Section("quorum", "Memory and disk space").says("stop the node and move `data`")
+    Section("control-plane", "Memory and disk space").says("stop the node and move `data`")
     for machine in machines:
         machine.halt()
         old = machine.data
-        machine.set(*Section("quorum", "Run it in production").settings)
+        machine.set(*Section("control-plane", "Run it in production").settings)
         shutil.move(old, machine.data)
         start_all(machine)
-    for command in Section("quorum-backup", "Take a backup").commands:
+    for command in Section("control-plane-backup", "Take a backup").commands:
         machines[0].run(command)
     for secret in "", "w" * 32:
         said = machines[0].run(f"OUTRIDER_CONTROL_SECRET={secret} outrider ctl snapshot save other.snap", 1)
@@ -237,21 +237,21 @@ def test_the_majority_is_lost(machines):
         machine.kill()
     for machine in lost:
         shutil.rmtree(machine.data)
-    (save,) = Section("quorum-backup", "Recover from the loss of a majority").commands
+    (save,) = Section("control-plane-backup", "Recover from the loss of a majority").commands
     assert re.search(r"term +[1-9]\d*\n +entry +[1-9]", survivor.run(save))
     restore(machines, survivor)
 
 
 @pytest.mark.nightly
 def test_migrate_a_running_control_plane_to_tls(machines):
-    recipe, first = Section("quorum-tls", "Enable mTLS"), machines[0]
+    recipe, first = Section("control-plane-tls", "Enable mTLS"), machines[0]
     for machine in machines:
         shutil.copytree(ROOT.issue(machine.control["name"]).directory, machine.path("/run/identity"))
         for name, table in tomllib.loads(recipe.blocks[0]).items():
             machine.file.setdefault(name, {}).update(table)
         machine.probes = machine.file["admin"]["listen"]
-    steps = Section("quorum-tls", "Migrate a running control plane")
-    services = Section("quorum-tls", "Restrict each service to its own keys").blocks[0]
+    steps = Section("control-plane-tls", "Migrate a running control plane")
+    services = Section("control-plane-tls", "Restrict each service to its own keys").blocks[0]
     for lines in steps.says('tls = "optional"'), "tls = " + steps.says('"mutual"'), services:
         for machine in machines:
             machine.halt()

@@ -1,8 +1,8 @@
-"""Reads the commands and settings of one section of a page in docs/recipes/."""
+"""Reads the commands and settings of one section of a page in docs/guides/."""
 import pathlib
 import re
 
-RECIPES = pathlib.Path(__file__).resolve().parents[2] / "docs/recipes"
+RECIPES = pathlib.Path(__file__).resolve().parents[2] / "docs/guides"
 CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 

@@ -60,7 +60,7 @@ def test_the_erasure_advice_finds_every_key_of_one_customer(tmp_path):
 
 
 def test_the_client_page_lists_every_idempotency_problem_type():
-    types = set(re.findall(URN + r"([\w-]+)", (DOCS / "reference/reasons.md").read_text()))
+    types = set(re.findall(URN + r"([\w-]+)", (DOCS / "reference/errors.md").read_text()))
     assert types and not [name for name in types if f"| `{name}` |" not in CLIENT_PAGE]
 
 

@@ -1,4 +1,4 @@
-"""Runs the code and commands of docs/recipes/graphql.md with a real Apollo Server."""
+"""Runs the code and commands of docs/guides/graphql.md with a real Apollo Server."""
 import contextlib
 import hashlib
 import json

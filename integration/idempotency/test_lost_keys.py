@@ -17,7 +17,7 @@ from harness.monitoring.exposition import severities
 from harness.sidecar import wait_until
 from harness.traffic.resilience import Gate, echo, endpoints, heads
 
-RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-keys.md"
+RECIPE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-keys.md"
 
 
 @pytest.fixture

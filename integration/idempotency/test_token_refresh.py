@@ -1,4 +1,4 @@
-"""Runs the files of docs/recipes/token-refresh.md with nginx and njs, for bearer tokens and Rails cookies."""
+"""Runs the files of docs/guides/token-refresh.md with nginx and njs, for bearer tokens and Rails cookies."""
 import contextlib
 import gzip
 import json

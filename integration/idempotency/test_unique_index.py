@@ -1,4 +1,4 @@
-"""Runs the configuration, the table and the handler of docs/recipes/unique-index.md with a real MariaDB."""
+"""Runs the configuration, the table and the handler of docs/guides/unique-index.md with a real MariaDB."""
 import getpass
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""Runs docs/recipes/compose.md and the Dockerfile of one-container.md, with the image of
+"""Runs docs/guides/compose.md and the Dockerfile of one-container.md, with the image of
 `.ci/release image`.
 
 podman gets its own store and network namespace, so the guides' names and ports do not conflict with

@@ -214,7 +214,7 @@ def test_isolated_pod_keeps_its_guaranteed_qos_class(restricted, tmp_path):
 @pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricted):
     block = re.search(r"```yaml\n(apiVersion: v1\nkind: Pod\n.*?)```",
-                      (REPOSITORY / "docs/recipes/quorum-backup.md").read_text(), re.S)
+                      (REPOSITORY / "docs/guides/control-plane-backup.md").read_text(), re.S)
     admit(restricted, yaml.safe_load(block[1]))
 
 
@@ -275,7 +275,7 @@ def test_the_example_is_the_output_of_inject():
 
 @pytest.mark.needs("kubectl")
 def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
-    section = (REPOSITORY / "docs/recipes/kubernetes.md").read_text().partition("## GitOps")[2]
+    section = (REPOSITORY / "docs/guides/kubernetes.md").read_text().partition("## GitOps")[2]
     generate, compare = re.findall(r"```sh\n(.*?)```", section, re.S)[:2]
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop/kustomization.yaml").write_text("resources: [deployment.yaml]")
@@ -375,7 +375,7 @@ def test_inject_and_the_api_server_agree_about_a_quota(namespace, name, bound, f
 
 @pytest.mark.needs("kube-apiserver")
 def test_the_annotations_of_the_guide_set_the_sidecars_resources(restricted):
-    recipe = (REPOSITORY / "docs/recipes/inject.md").read_text()
+    recipe = (REPOSITORY / "docs/guides/inject.md").read_text()
     block = re.search(r"```yaml\n(outrider/.*?)```", recipe, re.S)
     objects = shop()
     objects[0]["spec"]["template"]["metadata"]["annotations"] = yaml.safe_load(block[1])

@@ -37,7 +37,7 @@ def assert_whole(namespace, shell):
 
 
 def test_recover_from_a_lost_volume(cluster_namespace, shell):
-    namespace, recipe = cluster_namespace, Section("quorum-nodes", "Replace a lost volume on Kubernetes")
+    namespace, recipe = cluster_namespace, Section("control-plane-nodes", "Replace a lost volume on Kubernetes")
     path, (join,) = namespace.path("configmaps", "outrider-control"), recipe.settings
     file = namespace.server.get(path)["data"]["control.toml"]
     namespace.server.patch(path, {"data": {"control.toml": file.replace("[control]", f"[control]\n{join}")}})
@@ -47,7 +47,7 @@ def test_recover_from_a_lost_volume(cluster_namespace, shell):
 
 
 def test_restore_from_a_backup(cluster_namespace, shell):
-    namespace, recipe = cluster_namespace, Section("quorum-backup", "Restore on Kubernetes")
+    namespace, recipe = cluster_namespace, Section("control-plane-backup", "Restore on Kubernetes")
     namespace.server.image(recipe.says("busybox:1.36"), "sh", "sleep", "mv", "date", "tar", "test")
     shell("outrider ctl snapshot save backup.snap", "outrider ctl kv put greeting overwritten")
     ask, stop, *give_backup = recipe.commands

@@ -1,4 +1,4 @@
-"""Follows docs/recipes/kubernetes-fleet.md, and the Kubernetes side of quorum-tls.md, under load.
+"""Follows docs/guides/control-plane-kubernetes.md, and the Kubernetes side of quorum-tls.md, under load.
 
 Each scenario has a cluster of its own, so the commands can use the guide's namespaces unchanged.
 """
@@ -20,7 +20,7 @@ from harness.sidecar import wait_until
 
 IMAGE = "registry.example/outrider:0.9.0"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
-PAGE = "kubernetes-fleet"
+PAGE = "control-plane-kubernetes"
 GUARDED_BY_THE_QUORUM = """
 [leadership."default.shop"]
 backend = "control"
@@ -198,7 +198,7 @@ def prepare_tls(operator, recipe):
 @pytest.mark.realtime
 @pytest.mark.whole_cluster
 def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
-    recipe = Section("quorum-tls", "Enable mTLS on Kubernetes")
+    recipe = Section("control-plane-tls", "Enable mTLS on Kubernetes")
     (accept_tls, await_optional, mount_identity, inject, await_shop,
      demand_tls, await_nodes, forward_port, export, fleet) = recipe.commands
     in_sidecar = "kubectl exec deployment/shop -c outrider -- outrider ctl"

@@ -246,7 +246,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
              .severe = participant.suspended(),
              .what = "This sidecar is not serving the current " + version,
              .action =
-                 "Fix the local config file, or roll out a new config version (docs/recipes/rollouts.md).",
+                 "Fix the local config file, or roll out a new config version (docs/guides/rollouts.md).",
              .details = std::move(why)});
     }
     if (participant.distrusts_quorum()) {

@@ -1,6 +1,6 @@
 // Describes a request for `observe_duplicates` (proxy/telemetry/repeats.h). Requests are compared as in
 // content-based deduplication, where identical requests from the same user are duplicates
-// (docs/recipes/double-clicks.md).
+// (docs/guides/double-clicks.md).
 #include <algorithm>
 #include <vector>
 

@@ -6,7 +6,7 @@ import re
 
 from mkdocs.structure.files import File
 
-SECTIONS = {"tutorial": "Tutorial", "recipes": "Guides", "explanations": "Explanations",
+SECTIONS = {"tutorial": "Tutorial", "guides": "Guides", "explanations": "Explanations",
             "reference": "Reference"}
 # These files outside docs/ become pages too, so that the site's search finds them.
 PROJECT_PAGES = {"README.md": "project/overview.md", "SECURITY.md": "project/security.md",

@@ -259,7 +259,7 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
 
 def check_errors(root: str) -> Iterator[Violation]:
     table = read(root, "proxy/failure/problem.cc")
-    for path in ("docs/explanations/http.md", "docs/recipes/tls.md", "docs/recipes/troubleshooting.md"):
+    for path in ("docs/explanations/http.md", "docs/guides/tls.md", "docs/guides/troubleshooting.md"):
         text = read(root, path)
         for match in re.finditer(r"[`=]((?:connection|http|destination|dns|proxy|tls)_[a-z_]+)", text):
             if f'"{match.group(1)}"' not in table:

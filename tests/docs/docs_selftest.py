@@ -30,7 +30,7 @@ TREE = {
     "docs/explanations/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
     "docs/reference/admin.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
     "docs/reference/config-route.md": "# R\n",
-    "docs/recipes/tls.md": "# T\n", "docs/recipes/troubleshooting.md": "# T\n",
+    "docs/guides/tls.md": "# T\n", "docs/guides/troubleshooting.md": "# T\n",
     "deploy/pod.yaml": "data:\n  s.toml: |\n"
     "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",

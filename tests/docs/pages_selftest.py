@@ -11,7 +11,7 @@ PAGE = "docs/explanations/a.md"
 TREE = {
     "README.md": f"# A\n[b]({PAGE}#what-is-it)\n",
     "docs/index.md": "# B\n",
-    "docs/explanations/README.md": "[a](a.md) [p](promises.md)\n",
+    "docs/explanations/README.md": "[a](a.md) [p](guarantees.md)\n",
     PAGE: "# What is it?\n",
     pages.PROMISES: "- **A promise.**\n  Test: [`test_x`](../../x.py)\n",
     "x.py": f"# See {PAGE}#what-is-it.\ndef test_x():\n",

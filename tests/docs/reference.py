@@ -148,7 +148,7 @@ def mismatches(root):
     metrics = in_tables(root, "metrics.md")
     # Some metrics are registered through a variable, so any string literal may be the name of one.
     return {"alerts.md": (declared ^ in_tables(root, "alerts.md")) | (declared ^ raised),
-            "quorum.md": node ^ in_tables(root, "quorum.md"),
+            "control-plane.md": node ^ in_tables(root, "control-plane.md"),
             "ctl.md": variables ^ in_sources(root, r'"(OUTRIDER_\w+)"', "cli/ctl/**/*.cc"),
             "access-log.md": (fields | flags) ^ in_tables(root, "access-log.md"),
             "metrics.md": (in_sources(root, r'(?:counters?|gauge|histogram)\(\s*"(\w+)"', *code) - metrics
@@ -159,7 +159,7 @@ def main():
     if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["--update"]):
         sys.exit(__doc__)
     root, problems = pathlib.Path(sys.argv[1]), []
-    for name, generated in (("commands", commands(sys.argv[2])), ("reasons", reasons(root)),
+    for name, generated in (("commands", commands(sys.argv[2])), ("errors", reasons(root)),
                             ("admin", admin_paths(sys.argv[2])), ("alerts", alerts(root))):
         path = root / f"docs/reference/{name}.md"
         current = path.read_text().partition(MARK)[0] + MARK + generated

@@ -36,7 +36,7 @@ def imports_of_tests(path):
 
 
 def false_promises(root):
-    page = root / "docs/explanations/promises.md"
+    page = root / "docs/explanations/guarantees.md"
     for name, file, said in PROMISED_TEST.findall(page.read_text()):
         module = ast.parse((root / file).read_text())
         test = next((node for node in module.body if getattr(node, "name", "") == name), None)

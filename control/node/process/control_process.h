@@ -7,7 +7,7 @@
 namespace outrider::node {
 
 // Runs the node until SIGTERM or SIGINT, and then returns 0. After a failure it ends the process instead
-// (docs/explanations/control.md, "Exit codes"). Startup errors go to stderr.
+// (docs/explanations/control-plane.md, "Exit codes"). Startup errors go to stderr.
 int run_control(const config::ControlNodeSettings& settings);
 
 }  // namespace outrider::node

@@ -1,4 +1,4 @@
-"""The sidecars of docs/recipes/service-to-service.md, made from that page's text, and a link that can be cut.
+"""The sidecars of docs/guides/service-to-service.md, made from that page's text, and a link that can be cut.
 
 test_service_to_service.py tests the guide with this module, and bench/payments measures it.
 """

@@ -1,4 +1,4 @@
-"""The service and the sidecar of docs/recipes/batch-own-service.md, from the guide's own text."""
+"""The service and the sidecar of docs/guides/batch-own-service.md, from the guide's own text."""
 import json
 
 from harness.idempotency.keyed import post_bytes

@@ -1,4 +1,4 @@
-"""gRPC calls between grpcio's client and grpcio's server (docs/recipes/grpc.md)."""
+"""gRPC calls between grpcio's client and grpcio's server (docs/guides/grpc.md)."""
 import os
 import signal
 

@@ -1,5 +1,5 @@
 """Makes the same calls to an unchanged Go gRPC server, directly and through outrider
-(docs/recipes/grpc.md)."""
+(docs/guides/grpc.md)."""
 import contextlib
 import os
 import pathlib

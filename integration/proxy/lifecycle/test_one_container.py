@@ -1,4 +1,4 @@
-"""`outrider run --to PORT -- COMMAND`, as docs/recipes/one-container.md describes it."""
+"""`outrider run --to PORT -- COMMAND`, as docs/guides/one-container.md describes it."""
 import contextlib
 import json
 import os
