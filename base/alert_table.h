@@ -19,9 +19,9 @@ enum class Harm : std::uint8_t {
     kRefusals,  // any client can cause them
     kFailures,
     kHangs,
-    kDoubles,  // a payment can run twice
+    kDuplicates,  // a payment can run twice
 };
-inline constexpr const char* kHarmNames[] = {"none", "refusals", "failures", "hangs", "doubles"};
+inline constexpr const char* kHarmNames[] = {"none", "refusals", "failures", "hangs", "duplicates"};
 
 struct AlertRow {
     // The canary phase ignores alerts about files and operators, and evaluates the requests itself. Alerts
@@ -58,7 +58,7 @@ inline constexpr AlertRow kRows[] = {
     {"traffic queue",       kNone,     {},        kIgnored,    kIfFailing},
     {"traffic batch",       kFailures, {},        kIgnored,    kIfFailing},
     {"traffic handshakes",  kRefusals, {},        kIgnored,    kIfFailing},
-    {"traffic unprotected", kDoubles,  {},        kIgnored,    kFinding},
+    {"traffic unprotected", kDuplicates,  {},        kIgnored,    kFinding},
     {"traffic evicted",     kNone,     {},        kIgnored,    kIfFailing},
     {"traffic shed",        kFailures, {},        kIgnored,    kIfFailing},
     {"traffic more",        kNone,     kFailures, kIgnored,    kIfFailing},
@@ -75,18 +75,18 @@ inline constexpr AlertRow kRows[] = {
     {"schema",              kNone,     {},        kEndsIt,     kNote},
     {"cleanup",             kNone,     {},        kIgnored,    kIfFailing},
     {"risks",               kNone,     {},        kEndsIt,     kNote},
-    {"damaged",             kDoubles,  {},        kEndsIt,     kFinding},
+    {"damaged",             kDuplicates,  {},        kEndsIt,     kFinding},
     {"full",                kNone,     {},        kEndsIt,     kIfFailing},
     {"forecast",            kNone,     {},        kEndsIt,     kIfFailing},
     {"responses",           kNone,     {},        kEndsIt,     kIfFailing},
-    {"window",              kDoubles,  {},        kEndsIt,     kFinding},
+    {"window",              kDuplicates,  {},        kEndsIt,     kFinding},
     {"volume",              kNone,     {},        kEndsIt,     kIfFailing},
-    {"keyless",             kDoubles,  {},        kEndsIt,     kFinding},
+    {"keyless",             kDuplicates,  {},        kEndsIt,     kFinding},
     {"unreadable",          kRefusals, {},        kEndsIt,     kIfFailing},
     {"unprotected",         kNone,     {},        kEndsIt,     kFinding},
     {"refused",             kRefusals, {},        kEndsIt,     kIfFailing},
-    {"unmarked",            kDoubles,  {},        kEndsIt,     kFinding},
-    {"early mark",          kDoubles,  {},        kEndsIt,     kFinding},
+    {"unmarked",            kDuplicates,  {},        kEndsIt,     kFinding},
+    {"early mark",          kDuplicates,  {},        kEndsIt,     kFinding},
 
     {"no leader",           kFailures, {},        kEndsIt,     kIfFailing, 1s},
     {"voters",              kNone,     {},        kEndsIt,     kIfFailing},

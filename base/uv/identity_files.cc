@@ -165,7 +165,7 @@ void IdentityFiles::collect(Samples& samples) const {
     samples.gauge("tls_files_refused", "1 while the files configured in [tls] cannot be used.",
                   problem_.empty() ? 0 : 1, {{"reason", problem_}});
     if (const auto context = identity_->context()) {
-        samples.gauge("tls_certificate_expiry_seconds",
+        samples.gauge("tls_certificate_expiration_timestamp_seconds",
                       "Time until the certificate in use expires. Negative after it has expired.",
                       static_cast<double>(context->expiry().unix_seconds() - loop_.wall().unix_seconds()));
         const auto expires_soon = [this](const tls::Certificate& one) {

@@ -72,8 +72,8 @@ void print_status(CtlRun& run, const rollout::Keys& keys, const rollout::View& v
                                     {"serves", sidecar.report->serves},
                                     {"no_version", sidecar.report->no_version},
                                     {"why", why},
-                                    {"own_file_weaker", sidecar.report->own_file.weaker},
-                                    {"own_file_stricter", sidecar.report->own_file.stricter}});
+                                    {"local_config_weaker", sidecar.report->own_file.weaker},
+                                    {"local_config_stricter", sidecar.report->own_file.stricter}});
     }
 
     std::string warnings;

@@ -135,7 +135,7 @@ void add_table(Screen& out, std::string_view alignments, const std::vector<Table
 
 std::string version_served(const Overview& rollout) {
     const std::uint64_t serves = number_at(rollout, "serves");
-    const bool own_file = rollout.value("own_file", /*default_value=*/false);
+    const bool own_file = rollout.value("local_config", /*default_value=*/false);
     std::string out = fmt::format("version {}{}", serves, own_file ? ": local config file" : "");
     if (serves == 0 || rollout.value("suspended", /*default_value=*/false))
         out = own_file ? "its local config file" : "no config version";

@@ -222,7 +222,7 @@ Fleet fleet_of(const std::string& prefix, const TxnResult& reply) {
 
 std::string_view name_of(Severity severity) {
     if (severity == Severity::kFailing) return "failing";
-    return severity == Severity::kWarning ? "warning" : "well";
+    return severity == Severity::kWarning ? "warning" : "healthy";
 }
 
 std::string to_json(const Fleet& fleet) {

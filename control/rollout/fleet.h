@@ -78,7 +78,7 @@ std::vector<std::string> fleet_folders(const std::string& prefix, const std::str
 // Builds the fleet from the keys that were read, in any order. It ignores keys outside of fleet_folders().
 Fleet fleet_of(const std::string& prefix, const TxnResult& reply);
 
-// Returns "failing", "warning" or "well".
+// Returns "failing", "warning" or "healthy".
 std::string_view name_of(Fleet::Severity severity);
 
 // Returns one line of JSON without a newline. docs/guides/fleet.md lists the fields.

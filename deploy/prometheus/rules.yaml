@@ -45,7 +45,7 @@ groups:
 
       # code="0" counts requests that the client abandoned. That is normal for streams and long polls, so a
       # sidecar must also have reported a hang for 4 of the last 15 minutes.
-      - alert: OutriderApplicationHangs
+      - alert: OutriderServiceHangs
         expr: |
           sum by (namespace, job, listener, route) (increase(outrider_http_requests_total{code="0"}[15m]))
             > 2.5
@@ -62,7 +62,7 @@ groups:
       - alert: OutriderMostReplicasFail
         expr: |
           count by (namespace, job, id) (
-              outrider_alert{severity="critical", harm!="doubles", kind!~"traffic failures|endpoints"})
+              outrider_alert{severity="critical", harm!="duplicates", kind!~"traffic failures|endpoints"})
             > on (namespace, job) group_left count by (namespace, job) (outrider_ready) / 2
         for: 5m
         labels: { severity: critical }
@@ -70,8 +70,8 @@ groups:
           summary: "Most replicas have the alert `{{ $labels.id }}`. Run `outrider top` for details."
 
       # There is no `for` clause because some of these alerts last only a minute.
-      - alert: OutriderPaymentsCanDouble
-        expr: group by (namespace, job, id) (outrider_alert{harm="doubles"})
+      - alert: OutriderDuplicateExecutionPossible
+        expr: group by (namespace, job, id) (outrider_alert{harm="duplicates"})
         labels: { severity: critical }
         annotations:
           summary: "Requests can be executed twice: a replica has the alert `{{ $labels.id }}`. Query
@@ -91,7 +91,7 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape this sidecar or control-plane node. Check that it is running."
 
-      - alert: OutriderSlow
+      - alert: OutriderRouteLatencyHigh
         expr: |
           histogram_quantile(0.99, sum by (namespace, job, route, le)
             (rate(outrider_http_request_duration_seconds_bucket[5m]))) > 0.5
@@ -175,7 +175,7 @@ groups:
           summary: "The control plane's key-value store is more than 80% full, and rejects puts when it is
             full. Delete keys or raise max_store."
 
-      - alert: OutriderControlLogNotCut
+      - alert: OutriderControlLogNotTruncated
         expr: outrider_control_disk_bytes > 2 * outrider_control_store_bytes + 512 * 1024 * 1024
         for: 15m
         labels: { severity: warning }

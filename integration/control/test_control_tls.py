@@ -47,7 +47,7 @@ def test_ctl_works_over_tls(node, tmp_path):
         assert (done.returncode, done.stdout) == (1, "") and words in done.stderr, done
         assert "cannot be reached\n" not in done.stderr, done
     assert CORE.name.encode() in node.get("/certificates")[1]
-    assert node.metric("outrider_tls_certificate_expiry_seconds") > 0
+    assert node.metric("outrider_tls_certificate_expiration_timestamp_seconds") > 0
 
 
 def test_a_node_says_that_its_certificate_expires_soon(node):

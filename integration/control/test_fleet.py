@@ -50,10 +50,10 @@ def test_a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     found = until(service, lambda one: not one["sidecars"], "the end of the leases")
     assert found["vanished"] == [{"name": "ledger-0", "address": f"127.0.0.1:{killed.port}"}]
     text = shown(service, "fleet")
-    assert text.startswith("ledger: failing") and "ledger-0 at" in text and "\na: well" in text, text
+    assert text.startswith("ledger: failing") and "ledger-0 at" in text and "\na: healthy" in text, text
     assert " PROBLEM" in text, text
     killed.start()
-    until(service, lambda one: one["state"] == "well" and not one["vanished"], "its return")
+    until(service, lambda one: one["state"] == "healthy" and not one["vanished"], "its return")
     killed.end()
     assert service.keys("seen") == {}
 
@@ -63,7 +63,7 @@ def test_service_with_hanging_requests_is_reported_unhealthy(service):
     with app(script=lambda exchange: exchange.connection.wait_closed(DEADLINE)) as upstream, \
             contextlib.ExitStack() as clients:
         sidecar, = service.start(route(cluster="app") + cluster("app", upstream.port), size=1)
-        until(service, lambda one: one["state"] == "well", "a good start")
+        until(service, lambda one: one["state"] == "healthy", "a good start")
         for _ in range(10):
             clients.enter_context(sidecar.client()).send(request_bytes("/export"))
         until(service, lambda one: one["state"] == "warning" and "GET /export" in str(one), "the warning")
@@ -82,7 +82,7 @@ def test_reports_follow_the_service_and_the_leader(service):
     def leaders(found):
         return [one["name"] for one in found["sidecars"] if one["leads"] == ["books"]]
 
-    found = until(service, lambda one: len(leaders(one)) == 1 and one["state"] == "well" and [
+    found = until(service, lambda one: len(leaders(one)) == 1 and one["state"] == "healthy" and [
         sidecar["application"] for sidecar in one["sidecars"]] == ["healthy"] * 2, "a leader")
     first, = leaders(found)
     apps[list(sidecars).index(first)].end()

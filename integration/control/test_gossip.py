@@ -266,7 +266,7 @@ def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_pat
             b = member("b", [a])
             wait_until(lambda: b.get().body == b"new" and a.endpoint in b.endpoints())
             b.stop()
-            return scrape(a).value("outrider_gossip_texts_given_total")
+            return scrape(a).value("outrider_gossip_config_versions_sent_total")
         wait_until(given, 20)
         without = start(Member("without"))
         c = member("c", [without])

@@ -57,7 +57,7 @@ def test_keys_rotate_and_a_missing_key_executes_nothing(kind):
         for name, keys in {"clear": [], "old": [OLD, NEW], "new": [NEW, OLD]}.items():
             use_keys(sidecar, store, app, *keys)
             firsts[name] = pay(name)
-            assert (look(sidecar, name)["answer_bytes"] < 1000) == store.shared, "shared stores compress"
+            assert (look(sidecar, name)["response_bytes"] < 1000) == store.shared, "shared stores compress"
         use_keys(sidecar, store, app, NEW)
         assert_replay(pay("new"), firsts["new"])
         assert "cannot be read" in problem_of(pay("old"), 409, "done")["detail"]

@@ -282,13 +282,13 @@ def test_responses_at_and_above_max_response(subject, framing):
         sidecar = subject.serve(app.port, idempotency={"max_response": f"{limit}B"})
         key = fresh_key()
         post(sidecar, key, f"/1/{framing}")
-        head = look(sidecar, key)["answer_bytes"] - 1  # bytes stored in addition to the body
+        head = look(sidecar, key)["response_bytes"] - 1  # bytes stored in addition to the body
         # Try a range of sizes, because a longer body's Content-Length has more digits.
         sizes = {size: look_of(sidecar, size, framing) for size in range(limit - head - 6, limit - head + 4)}
         at = max(size for size, seen in sizes.items() if seen["replayable"])
         assert head + at == limit
         # A shared store holds the compressed response.
-        stored = sizes[at]["answer_bytes"]
+        stored = sizes[at]["response_bytes"]
         assert stored < limit if subject.store.shared else stored == limit
         assert not any(seen["replayable"] for size, seen in sizes.items() if size > at)
         key, target = fresh_key(), f"/{at + 1}/{framing}"

@@ -69,7 +69,7 @@ def test_duplicates_are_detected_across_workers_protocols_and_framings_and_forwa
         page = sidecar.admin("/", fields=[("Accept", "text/html")]).body.decode()
         assert found["paths"][0]["summary"] in page.split("</noscript>")[0]
         assert scrape(sidecar).value("outrider_observed_requests_total", route="app", key="no",
-                                     outcome="repeat") == 2
+                                     outcome="duplicate") == 2
 
 
 def test_a_route_that_opts_out_or_has_no_cluster_is_not_observed():
@@ -139,7 +139,7 @@ def test_a_retry_after_a_declined_request_is_not_a_duplicate(key, keys):
             sidecar.upstream.script = lambda exchange: (exchange.read_body(), exchange.reply(status))
             assert post(sidecar, key, fields=ADA).status == status
             assert duplicates(sidecar, count)["paths"] == [], "the retry was reported"
-        assert scrape(sidecar).sum("outrider_observed_requests_total", outcome="repeat") == 0
+        assert scrape(sidecar).sum("outrider_observed_requests_total", outcome="duplicate") == 0
 
 
 @pytest.mark.parametrize("statuses, repeats", [((400, 200), 0), ((408, 200), 1), ((409, 200), 1),

@@ -202,7 +202,7 @@ def test_a_busy_neighbor_hides_no_failing_service(tmp_path, neighbour):
         return [{"series": f"outrider_{name}{{{labels},{own}}}", "values": values} for name, own, values in (
             ("http_requests_total", 'route="app"', f"0+{requests}x30"),
             ("http_failures_total", 'route="app"', f"0+{failures}x30"),
-            ("leader_generation", 'group="shop"', f"{generation}+0x30"))]
+            ("leader_fencing_token", 'group="shop"', f"{generation}+0x30"))]
 
     def shows_one(title):
         return {"eval_time": "25m", "expr": expand(PANELS[title]["targets"][0]["expr"]),

@@ -121,11 +121,11 @@ OUTAGES = {
     "rare payments fail on their own listener":
         ("RequestsFail", 10, [Replica(500, fails=one_every(2), listener="pay")]),
 
-    "the application hangs": ("ApplicationHangs MostReplicasFail", 6, [hung(12, per_minute(12))]),
-    "it hangs, one client in two minutes": ("ApplicationHangs", 12, [hung(0, one_every(2))]),
-    "one replica of three hangs": ("ApplicationHangs", 6, [hung(60, per_minute(60)), WELL, WELL]),
+    "the application hangs": ("ServiceHangs MostReplicasFail", 6, [hung(12, per_minute(12))]),
+    "it hangs, one client in two minutes": ("ServiceHangs", 12, [hung(0, one_every(2))]),
+    "one replica of three hangs": ("ServiceHangs", 6, [hung(60, per_minute(60)), WELL, WELL]),
     "it hangs for one minute in every five":
-        ("ApplicationHangs", 12, [hung(60, per_minute(60, ONE_MINUTE_IN_FIVE))]),
+        ("ServiceHangs", 12, [hung(60, per_minute(60, ONE_MINUTE_IN_FIVE))]),
     "it hangs, and clients never give up":
         ("MostReplicasFail", 8, [Replica(0, alerts={"traffic overdue": after(2)})]),
 
@@ -144,8 +144,8 @@ OUTAGES = {
         ("MostReplicasFail", 6, [Replica(0, alerts={"no leader": LASTING})] + 2 * [DEAD_SIDECAR]),
 
     "the store is down, and a payment is forwarded":
-        ("PaymentsCanDouble", 1, [Replica(alerts={"store": first(0.5), "traffic unprotected": first(2)})]),
-    "a handler does not mark": ("PaymentsCanDouble", 1, [Replica(alerts={"unmarked": first(1)}), WELL]),
+        ("DuplicateExecutionPossible", 1, [Replica(alerts={"store": first(0.5), "traffic unprotected": first(2)})]),
+    "a handler does not mark": ("DuplicateExecutionPossible", 1, [Replica(alerts={"unmarked": first(1)}), WELL]),
 
     "the quorum has no leader": ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
     "all nodes of the quorum are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
@@ -155,7 +155,7 @@ OUTAGES = {
     "LIMIT: a stranger keeps provoking the application's 5xx":
         ("RequestsFail", 6, [Replica(0, fails=per_minute(12))]),
     "LIMIT: a stranger keeps abandoning an idle route's slow requests":
-        ("ApplicationHangs MostReplicasFail", 6,
+        ("ServiceHangs MostReplicasFail", 6,
          [Replica(0, abandoned=per_minute(12), alerts={"traffic unserved": LASTING})]),
 }
 

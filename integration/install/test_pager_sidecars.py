@@ -69,7 +69,7 @@ def test_only_persistent_errors_page_on_call(error_minutes, fired):
     ({}, "refused", {}),
     ({"on_store_error": "forward"}, None, {}),
     ({"mode": "content", "cookies": ["session"]}, None, {}),
-    ({"on_store_error": "forward"}, "forwarded", {"PaymentsCanDouble": "critical"})],
+    ({"on_store_error": "forward"}, "forwarded", {"DuplicateExecutionPossible": "critical"})],
     ids=["refused", "no payment", "anonymous", "forwarded"])
 def test_postgres_restart_pages_on_call_only_if_a_request_ran_unprotected(keys, key, fired):
     def restart(minute):

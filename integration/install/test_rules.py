@@ -56,7 +56,7 @@ def test_a_busy_neighbor_hides_no_slow_service(neighbour):
 
     busy = buckets(neighbour, 9000, 9000)
     assert_fired(busy)
-    assert_fired({**busy, **buckets('namespace="prod",job="pay"', 0, 25)}, Slow="warning")
+    assert_fired({**busy, **buckets('namespace="prod",job="pay"', 0, 25)}, RouteLatencyHigh="warning")
 
 
 @pytest.mark.parametrize("rule, severity, metric, well, sick", [
@@ -69,7 +69,7 @@ def test_a_busy_neighbor_hides_no_slow_service(neighbour):
     ("ControlElections", "warning", "control_term", "1 2 3", RISING),
     ("ControlSlowDisk", "warning", 'wal_sync_seconds_bucket{le="0.01"}', RISING, NEVER),
     ("ControlStoreFull", "warning", "control_store_max_bytes", "2+0x70", ALWAYS),
-    ("ControlLogNotCut", "warning", "control_disk_bytes", ALWAYS, "600000000+0x70")])
+    ("ControlLogNotTruncated", "warning", "control_disk_bytes", ALWAYS, "600000000+0x70")])
 def test_a_rule_fires_only_for_its_own_metric(rule, severity, metric, well, sick):
     node = {"outrider_control_members": "3+0x70", "outrider_control_store_bytes": ALWAYS,
             "outrider_control_has_leader": ALWAYS,

@@ -128,7 +128,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         first, second, third = group.sidecars
         wait_until(lambda: any("no wrapper is connected" in alert for alert in alerts(first)))
         listed = run("ctl", "leadership", "list", "--admin", f"127.0.0.1:{first.admin_port}").stdout
-        assert "aside: no wrapper is connected" in listed
+        assert "ineligible: no wrapper is connected" in listed
 
         first.ledger.healthy = False
         old = group.start_program(first)
@@ -287,7 +287,7 @@ def test_a_member_without_a_route_does_not_lead_members_that_have_one(quorum):
     for sidecar in routed:
         sidecar.ledger.healthy = False
     with group:
-        wait_until(lambda: view(voter)["state"] == "aside" and "has none" in view(voter).get("detail", ""))
+        wait_until(lambda: view(voter)["state"] == "ineligible" and "has none" in view(voter).get("detail", ""))
         clock.sleep(LEASE / 2)  # the voter must not become the leader, although there is none
         assert not view(voter)["leads"]
         routed[0].ledger.healthy = True

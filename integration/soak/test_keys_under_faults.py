@@ -38,7 +38,7 @@ from harness.wire import RawClient, Truncated
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 GRACE = 60  # seconds from the timeout to attempt_end
-GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes")
+GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "memory_budget_used_bytes")
 MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
          "content": {"mode": "content", "window": "1h"},
          "fence": {"on_unknown": "fence", "max_response": "4KiB"},

@@ -36,7 +36,7 @@ def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
                 if store_has_pages:
                     # The requests of disconnected clients stay for another second, and would leave no memory
                     # for the pages that fill the store.
-                    wait_until(lambda: scrape(sidecar).value("outrider_budget_bytes") < 8 * MIB,
+                    wait_until(lambda: scrape(sidecar).value("outrider_memory_budget_used_bytes") < 8 * MIB,
                                what="the end of the last events")
                     overload.fill_store(sidecar)
                 until = clock.now() + SECONDS / 2
@@ -54,4 +54,4 @@ def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
         assert set(payments) == {"ok"}
         assert is_sanitized() or max(samples) < overload.LIMIT_MIB * MIB
         assert metrics.sum("outrider_invariant_failures_total") == 0
-        wait_until(lambda: scrape(sidecar).value("outrider_budget_bytes") == 0, what="an empty budget")
+        wait_until(lambda: scrape(sidecar).value("outrider_memory_budget_used_bytes") == 0, what="an empty budget")

@@ -347,8 +347,8 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
                                  {"failures", e.failures},
                                  {"latency_ewma_ms", std::round(e.latency_ewma_us) / 1000.0}});
             if (report.pipelined) {
-                endpoints.back()["channels"] = e.pipelines;
-                endpoints.back()["channel_depth"] = e.pipeline_depth;
+                endpoints.back()["pipelined_connections"] = e.pipelines;
+                endpoints.back()["pipeline_depth"] = e.pipeline_depth;
                 endpoints.back()["stalls"] = e.stalls;
                 endpoints.back()["pipelined"] = e.pipelined;
                 endpoints.back()["kept_apart"] = e.kept_apart;

@@ -11,16 +11,17 @@ Json rollout_json(const Rollouts* rollouts) {
     const rollout::Participant& participant = rollouts->participant();
     const rollout::View& view = participant.presence().view();
     const rollout::Report report = participant.report();
-    Json out{{"service", rollouts->service()},
-             {"serves", report.serves},
-             {"own_file", participant.started() && !participant.suspended() && !participant.serving().text},
-             {"suspended", participant.suspended()},
-             {"canary", participant.canary()},
-             {"connected", rollouts->connected()},
-             {"registered", participant.presence().registered()},
-             {"checked", report.checked.number},
-             {"why", report.why},
-             {"warnings", report.warnings}};
+    Json out{
+        {"service", rollouts->service()},
+        {"serves", report.serves},
+        {"local_config", participant.started() && !participant.suspended() && !participant.serving().text},
+        {"suspended", participant.suspended()},
+        {"canary", participant.canary()},
+        {"connected", rollouts->connected()},
+        {"registered", participant.presence().registered()},
+        {"checked", report.checked.number},
+        {"why", report.why},
+        {"warnings", report.warnings}};
     if (participant.presence().informed()) out["current"] = view.current->id.number;
     if (view.next && !view.next->id.dry_run()) out["next"] = view.next->id.number;
     if (!rollouts->failure().empty()) out["failure"] = rollouts->failure();

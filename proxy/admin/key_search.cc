@@ -119,7 +119,7 @@ Json entry_json(const std::string& store, const KeyView& entry) {
     if (entry.phase == KeyPhase::kDone) {
         if (entry.status != 0) out["status"] = entry.status;
         out["replayable"] = entry.replayable;
-        if (entry.replayable) out["answer_bytes"] = entry.response_bytes;
+        if (entry.replayable) out["response_bytes"] = entry.response_bytes;
     }
     out["generation"] = entry.generation;
     out["claimed"] = rfc3339(entry.claimed);

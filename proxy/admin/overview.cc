@@ -322,7 +322,7 @@ Json Overview::hour_json(Points points) const {
 Json Overview::overview_json(const WorkerReport& report, Points points) {
     const std::vector<Alert> wrong = alerts();
     Json out = {{"time", rfc3339(server_.loop().wall())}, {"alerts", alerts_json(wrong)}};
-    if (wrong.empty()) out["well_since"] = rfc3339(history_.well_since());
+    if (wrong.empty()) out["healthy_since"] = rfc3339(history_.well_since());
     out["headline"] =
         headline_json(headline_of({.alerts = wrong,
                                    .well_since = history_.well_since(),

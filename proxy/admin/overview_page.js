@@ -43,8 +43,8 @@ function summary() {
 }
 
 function version(r) {
-  const file = r.own_file ? 'its local config file' : 'no config version';
-  const own = r.suspended ? 'no config version' : !r.serves ? file : `version ${r.serves}${r.own_file ? ': local config file' : ''}`;
+  const file = r.local_config ? 'its local config file' : 'no config version';
+  const own = r.suspended ? 'no config version' : !r.serves ? file : `version ${r.serves}${r.local_config ? ': local config file' : ''}`;
   const behind = r.current != null && r.current !== r.serves && !r.canary;
   const more = r.canary ? ' as a canary' : behind ? `, but version ${r.current} is current` : r.next ? `, version ${r.next} is proposed` : '';
   return h('a', {id: 'version', href: '/rollout', class: behind || r.suspended ? 'warn' : null}, `serves ${own}${more}`);

@@ -458,7 +458,8 @@ void Gossip::collect(Samples& samples) const {
     for (const auto& [reason, count] : port_.dropped())
         samples.counter("gossip_dropped_total", "Gossip datagrams and connections that were dropped.",
                         static_cast<double>(count), {{"reason", std::string(reason)}});
-    samples.counter("gossip_texts_given_total", "Config versions that this sidecar sent to other members.",
+    samples.counter("gossip_config_versions_sent_total",
+                    "Config versions that this sidecar sent to other members.",
                     static_cast<double>(texts_given_));
 }
 

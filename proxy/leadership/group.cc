@@ -23,7 +23,7 @@ constexpr Duration kWakeupDelayMax = std::chrono::seconds(1);
 const char* name_of(leadership::State state) {
     switch (state) {
         case leadership::State::kAside:
-            return "aside";
+            return "ineligible";
         case leadership::State::kFollowing:
             return "following";
         case leadership::State::kLeading:

@@ -57,7 +57,7 @@ class Leadership {
         std::string group;   // or a partition
         bool leads = false;  // this member holds the lease
 
-        // Holds "aside", "following", "starting", "leading" or "releasing".
+        // Holds "ineligible", "following", "starting", "leading" or "releasing".
         const char* state = "";
 
         std::string leader;  // empty: no leader

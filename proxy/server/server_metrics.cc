@@ -83,7 +83,7 @@ void Server::register_metrics() {
                             static_cast<double>(traces_->dropped()));
         }
         for (const Leadership::View& group : leadership_->view())
-            samples.gauge("leader_generation",
+            samples.gauge("leader_fencing_token",
                           "The fencing token that this sidecar holds as the leader, or 0.",
                           group.leads ? static_cast<double>(group.token) : 0, {{"group", group.group}});
         for (const Leadership::Change& change : leadership_->changes())
@@ -107,11 +107,11 @@ void Server::collect_budget(Samples& samples) const {
         sockets += static_cast<double>(worker->budget().sockets());
         evicted += static_cast<double>(worker->evicted());
     }
-    samples.gauge("budget_bytes", "Memory used by connections and requests, including their socket buffers.",
-                  bytes);
-    samples.gauge("budget_max_bytes", "The limit of budget_bytes.",
+    samples.gauge("memory_budget_used_bytes",
+                  "Memory used by connections and requests, including their socket buffers.", bytes);
+    samples.gauge("memory_budget_max_bytes", "The limit of memory_budget_used_bytes.",
                   static_cast<double>(placement_->budget.bytes_max.load()));
-    samples.gauge("budget_sockets", "Upstream sockets in use by requests.", sockets);
+    samples.gauge("memory_budget_sockets", "Upstream sockets in use by requests.", sockets);
     samples.counter("stalled_requests_evicted_total",
                     "Requests from slow clients that were aborted to free memory or file descriptors.",
                     evicted);

@@ -28,7 +28,7 @@ void add_observed_metrics(RouteEntry& entry, const SnapshotParts& parts) {
         for (const std::size_t has_key : {0U, 1U}) {
             const std::string_view key = has_key != 0 ? "yes" : "no";
             entry.observed[w][has_key] = {&requests.at({entry.settings->name, key, "other"}, w),
-                                          &requests.at({entry.settings->name, key, "repeat"}, w)};
+                                          &requests.at({entry.settings->name, key, "duplicate"}, w)};
         }
     }
 }

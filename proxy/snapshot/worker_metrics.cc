@@ -23,7 +23,7 @@ PipelineMetrics pipeline_metrics(Registry& registry, unsigned worker, const std:
         "Times that an endpoint fell back to pooled connections because pipelining failed or was slower.",
         {"cluster"});
     auto& replays = registry.counter(
-        "pipeline_replays_total",
+        "pipeline_resends_total",
         "Requests resent because their pipelined connection ended before the response.", {"cluster"});
     return {.depth = &depth.at({cluster}, worker),
             .requests = &requests.at({cluster}, worker),
@@ -57,7 +57,7 @@ std::vector<RouteMetrics> route_metrics(Registry& registry, unsigned workers, co
 std::vector<Http2Metrics> http2_metrics(Registry& registry, unsigned workers) {
     auto& streams = registry.gauge("http2_streams", "Open HTTP/2 client streams.", {});
     auto& violations = registry.counter(
-        "http2_trouble_total",
+        "http2_violations_total",
         "Times that an HTTP/2 client violated the protocol or reached a limit, by kind.", {"kind"});
     std::vector<Http2Metrics> metrics(workers);
     for (unsigned w = 0; w < workers; ++w) {

@@ -358,7 +358,7 @@ template <bool json>
         line.word(e.key_id, kAccessShortFieldMax);
     }
     if (!e.repeat.empty()) {
-        line.key(" repeat=", ",\"repeat\":");
+        line.key(" duplicate=", ",\"duplicate\":");
         line.word(e.repeat, kAccessShortFieldMax);
     }
     if (!e.caller.empty()) {

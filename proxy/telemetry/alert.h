@@ -34,7 +34,7 @@ struct Alert {
     std::optional<WallTime> since{};
 
     Harm harm() const { return severe ? id.row.harm_if_severe.value_or(id.row.harm) : id.row.harm; }
-    bool failing() const { return harm() != Harm::kNone && harm() != Harm::kDoubles; }
+    bool failing() const { return harm() != Harm::kNone && harm() != Harm::kDuplicates; }
 };
 
 inline bool is_critical(const Alert& alert) {

@@ -32,7 +32,7 @@ def pair():
 
 def test_overview_reports_healthy_status_and_its_start_time(pair):
     response = overview(pair)
-    assert response["alerts"] == [] and response["well_since"] <= response["time"]
+    assert response["alerts"] == [] and response["healthy_since"] <= response["time"]
     assert pair.json("/").keys() == response.keys()
 
 

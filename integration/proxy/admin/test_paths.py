@@ -220,5 +220,5 @@ def test_access_log_traces_a_customer_who_paid_twice(keep, upstream, trusted, cl
     lines = sidecar.access_lines()
     key_id = sidecar.json("/idempotency/keys/order-1")["id"]
     assert {(line["host"], line["client"], line.get("peer")) for line in lines} == {("test", client, peer)}
-    assert [(line.get("key_id"), line.get("repeat")) for line in lines] == [
+    assert [(line.get("key_id"), line.get("duplicate")) for line in lines] == [
         (None, None), (None, "forwarded"), (key_id, None), (key_id, "stopped")]

@@ -342,7 +342,7 @@ def test_a_buffered_body_counts_in_the_budget_until_the_service_has_read_it(subj
         silent(exchange)
 
     def counted():
-        return scrape(sidecar).value("outrider_budget_bytes")
+        return scrape(sidecar).value("outrider_memory_budget_used_bytes")
 
     with endpoints(reads_late) as (app,):
         sidecar = subject.serve(app.port, buffer_body="16MiB")

@@ -98,7 +98,7 @@ def test_a_burst_of_large_calls_succeeds(stack, tmp_path, through):
     running = [method.future(bytes(200_000), timeout=2 * DEADLINE) for _ in range(calls)]
     if through == "outrider":
         wait_until(lambda: scrape(target).value("outrider_http2_streams") == calls
-                   and scrape(target).value("outrider_budget_bytes") > 8 << 20, interval=0.1)
+                   and scrape(target).value("outrider_memory_budget_used_bytes") > 8 << 20, interval=0.1)
     clock.sleep(1)
     go.set()
     assert collections.Counter(one.code().name for one in running) == {"OK": calls}
@@ -135,7 +135,7 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
 
     client.send(b"".join(map(f.reset, held)))
     wait_until(lambda: client.fence() or client.settings[f.INITIAL_WINDOW_SIZE] == f.WINDOW, interval=0.1)
-    assert scrape(sidecar).sum("outrider_http2_trouble_total") == 0
+    assert scrape(sidecar).sum("outrider_http2_violations_total") == 0
 
 
 @pytest.mark.needs("namespaces")

@@ -72,7 +72,7 @@ def test_a_grown_window_lets_a_client_send_at_most_a_24th_of_the_budget_at_once(
 
 
 def budget_used(sidecar):
-    return scrape(sidecar).value("outrider_budget_bytes")
+    return scrape(sidecar).value("outrider_memory_budget_used_bytes")
 
 
 @pytest.mark.parametrize("last_bytes", [0, 1000])

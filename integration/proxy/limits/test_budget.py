@@ -61,12 +61,12 @@ def open_streams(client, count, *arguments, end=True, **options):
 def assert_all_is_released(sidecar, clients):
     for client in clients:
         client.sock.close()
-    wait_until(lambda: metric(sidecar, "budget_bytes") == metric(sidecar, "budget_sockets") == 0, 20)
+    wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") == metric(sidecar, "memory_budget_sockets") == 0, 20)
 
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_without_a_limit_the_budget_is_1_gib(start, workers):
-    assert metric(start(workers=workers), "budget_max_bytes") == 1024 * MIB
+    assert metric(start(workers=workers), "memory_budget_max_bytes") == 1024 * MIB
 
 
 @pytest.mark.needs("namespaces")
@@ -78,8 +78,8 @@ def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack,
         for _ in range(6_000_000 // size):
             client.upload(client.request("/silent", *head, end=False), bytes(size), end=False)
         client.fence()
-    assert metric(sidecar, "budget_max_bytes") == 24 * MIB
-    assert 3 * MIB < metric(sidecar, "budget_bytes") <= 18 * MIB
+    assert metric(sidecar, "memory_budget_max_bytes") == 24 * MIB
+    assert 3 * MIB < metric(sidecar, "memory_budget_used_bytes") <= 18 * MIB
     assert is_sanitized() or peak_memory(sidecar) - before < 10 * MIB, "the bodies are 23 MiB"
     assert_all_is_released(sidecar, clients)
 
@@ -140,7 +140,7 @@ def test_a_flood_of_silent_calls_ends_and_an_upload_at_the_other_worker_stays(st
     steady, greedy = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
     upload = steady.request("/", "POST", end=False)
     stalled = open_streams(greedy, 400, "/wait", "POST", GRPC, end=False)
-    wait_until(lambda: metric(sidecar, "budget_bytes") <= 3 * MIB)
+    wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") <= 3 * MIB)
     greedy.fence()
     codes = [stream.heads[0][b"grpc-status"] for stream in stalled if stream.heads]
     assert set(codes) == {b"14"} and len(codes) < 100, "only as many end as must"
@@ -198,7 +198,7 @@ def test_slow_connections_end_and_those_that_buffer_nothing_stay(limited, stack,
         slow.sendall(data)
         assert idle.request(request_bytes()).status == 200
     wait_until(lambda: metric(limited, "stalled_requests_evicted_total")
-               and metric(limited, "budget_bytes") <= 4.5 * MIB)
+               and metric(limited, "memory_budget_used_bytes") <= 4.5 * MIB)
     first = payer.request(payment[-1:], b"POST")
     assert first.status == 200 and not is_closed(tunnel.sock)
     assert_replay(post(limited, "payment"), first)
@@ -209,7 +209,7 @@ def test_unread_replays_end_but_their_connection_still_carries_payments(limited,
     front = stack.enter_context(FrameClient(limited.port, stream_window=1000))
     streams = open_streams(front, 100, "/page", "POST", [("idempotency-key", "a")])
     front.until(lambda: all(stream.heads or stream.over for stream in streams))
-    assert metric(limited, "budget_bytes") <= 4.5 * MIB, "the replays are 19 MiB"
+    assert metric(limited, "memory_budget_used_bytes") <= 4.5 * MIB, "the replays are 19 MiB"
     open_streams(front, 10, "/page")
     front.until(lambda: f.CANCEL in {stream.reset for stream in streams})
     assert front.get("/pay", "POST", [("idempotency-key", "b")]).status == 200
@@ -304,7 +304,7 @@ def test_a_stalled_batch_refuses_further_writers_and_leaves_capacity_for_other_r
     for number, writer in enumerate(writers):
         writer.send(request_bytes("/stalled", method="POST", body=b"%-60000d\n" % number))
         assert sidecar.get("/healthy", method="POST", body=b"row\n").status == 200
-    assert 2 * MIB < metric(sidecar, "budget_bytes") < 4 * MIB
+    assert 2 * MIB < metric(sidecar, "memory_budget_used_bytes") < 4 * MIB
     gate.set()
     statuses = [writer.response().status for writer in writers]
     assert set(statuses) == {200, 503}
@@ -319,7 +319,7 @@ def test_idle_connections_and_held_requests_together_leave_capacity_for_a_paymen
     sidecar = start(prefix=memory_limit(tmp_path, 8))
     front_proxy = stack.enter_context(FrameClient(sidecar.port))
     held = []
-    while metric(sidecar, "budget_bytes") < 3.1 * MIB:
+    while metric(sidecar, "memory_budget_used_bytes") < 3.1 * MIB:
         held += open_streams(front_proxy, 10, "/wait")
     for _ in range(150):
         stack.enter_context(FrameClient(sidecar.port)).fence()
@@ -331,7 +331,7 @@ def test_idle_connections_and_held_requests_together_leave_capacity_for_a_paymen
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("target", ["/", "/events"])
 def test_idle_connections_and_silent_streams_let_the_windows_of_others_grow(limited, stack, target):
-    while metric(limited, "budget_bytes") < 1.6 * MIB:
+    while metric(limited, "memory_budget_used_bytes") < 1.6 * MIB:
         for idle in [stack.enter_context(limited.client()) for _ in range(20)]:
             idle.send(request_bytes(target))
             assert idle.wire.response_head().status == 200
@@ -348,7 +348,7 @@ def test_idle_connections_and_silent_streams_let_the_windows_of_others_grow(limi
 def test_a_filling_store_shrinks_the_budget_and_its_alert_names_the_path(limited):
     for key in range(25):
         assert post(limited, str(key), "/page").status == 200
-    wait_until(lambda: metric(limited, "budget_max_bytes") < 2.5 * MIB)
+    wait_until(lambda: metric(limited, "memory_budget_max_bytes") < 2.5 * MIB)
     wait_until(lambda: clock.advance(1) or "POST /page on route all stored about 5013 KB"
                in str(limited.json("/overview")["alerts"]))
 
@@ -405,7 +405,7 @@ def test_pipelined_requests_cannot_exhaust_file_descriptors_and_none_fails(stack
     sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", upstream.port),
                                           prefix=open_files(160), inbound={"max_pipelined": 256}))
     greedy = pipeline(sidecar, stack, 170, "/held")
-    wait_until(lambda: metric(sidecar, "budget_sockets") > 30)
+    wait_until(lambda: metric(sidecar, "memory_budget_sockets") > 30)
     assert sidecar.get().status == 200
     gate.set()
     assert {greedy.response().status for _ in range(170)} == {200}
@@ -415,7 +415,7 @@ def test_pipelined_requests_cannot_exhaust_file_descriptors_and_none_fails(stack
 def test_pipelined_requests_count_as_memory(start, stack):
     sidecar = start()
     client = pipeline(sidecar, stack, 9, "/wait")
-    wait_until(lambda: metric(sidecar, "budget_bytes") // 8192 == 9, what="8 KiB for each")
+    wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") // 8192 == 9, what="8 KiB for each")
     assert_all_is_released(sidecar, [client])
 
 
@@ -457,7 +457,7 @@ def test_an_upload_that_waits_for_a_slow_service_is_not_stalled(start, stack):
     fill()
     stalled = stack.enter_context(sidecar.client())
     stalled.send(request_bytes("/silent", method="POST", fields=[("Content-Length", 1)]))
-    wait_until(lambda: metric(sidecar, "budget_sockets") == 2)
+    wait_until(lambda: metric(sidecar, "memory_budget_sockets") == 2)
 
     def admitted():
         fill()
@@ -471,7 +471,7 @@ def test_an_upload_that_waits_for_a_slow_service_is_not_stalled(start, stack):
 
 
 def wait_for_sockets(sidecar, count):
-    wait_until(lambda: scrape(sidecar).sum("outrider_budget_sockets") == count, what=f"{count} held sockets")
+    wait_until(lambda: scrape(sidecar).sum("outrider_memory_budget_sockets") == count, what=f"{count} held sockets")
 
 
 def test_an_idle_pipelined_connection_is_not_held(stack):

@@ -67,7 +67,7 @@ def measure(settings, request, leaves=False):
                 for client in clients:
                     client.reset()
                 clock.settle()
-            counted = scrape(sidecar).value("outrider_budget_bytes")
+            counted = scrape(sidecar).value("outrider_memory_budget_used_bytes")
             probe.sendall(b"?")
             return int(probe.recv(100)), counted
 

@@ -212,10 +212,10 @@ def test_memory_limit_holds_the_documented_load(kind, column, limit, tls, report
                 assert one.recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 101")
         clock.sleep(2)
         metrics, memory = scrape(sidecar), overload.memory_of(sidecar, shop)
-        counted = metrics.value("outrider_budget_bytes")
+        counted = metrics.value("outrider_memory_budget_used_bytes")
         report.append(f"{count} {kind}, TLS {tls}: {memory // MIB} MiB, {counted / MIB:.0f} counted")
-        assert metrics.value("outrider_budget_sockets") == count
-        assert counted < metrics.value("outrider_budget_max_bytes") * 3 / 4
+        assert metrics.value("outrider_memory_budget_sockets") == count
+        assert counted < metrics.value("outrider_memory_budget_max_bytes") * 3 / 4
         assert memory < limit * MIB
 
 

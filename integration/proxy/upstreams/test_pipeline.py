@@ -200,7 +200,7 @@ def test_many_requests_share_a_socket_and_each_gets_its_own_response():
     with pipelining(upstream, 200) as (sidecar, clients):
         wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
-        assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint
+        assert endpoint["pipelined_connections"] >= 1 and "pipeline_depth" in endpoint and "stalls" in endpoint
         assert "pooled_because" not in endpoint
     assert set(clients.statuses) == {200}
 
@@ -216,7 +216,7 @@ def test_requests_are_pipelined_inside_tls():
 def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sent():
     upstream = PipeliningUpstream()
     with pipelining(upstream, 200, connections=1) as (sidecar, clients):
-        assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["channels"] == 1
+        assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["pipelined_connections"] == 1
         # One client sends many requests at once. They must reach the upstream in the same order.
         with RawClient(sidecar.port) as client:
             client.send(b"".join(request_bytes(f"/ordered/{i}") for i in range(8)))
@@ -243,7 +243,7 @@ def test_a_reset_costs_no_client_its_response():
 
     upstream = PipeliningUpstream(hook)
     with pipelining(upstream, 100) as (sidecar, clients):
-        wait_until(lambda: counted(sidecar, "pipeline_replays_total") >= 1, 60, "a replay")
+        wait_until(lambda: counted(sidecar, "pipeline_resends_total") >= 1, 60, "a replay")
         before = clients.responses
         wait_until(lambda: clients.responses > before + 200, 20, "more answers")
     assert set(clients.statuses) == {200}, clients.statuses
@@ -271,7 +271,7 @@ def test_a_reset_after_each_number_of_responses_repeats_each_request_once_at_mos
     upstream = PipeliningUpstream(hook)
     with pipelining(upstream, 100, connections=1, depth=8) as (sidecar, clients):
         wait_until(lambda: len(done) == len(wanted), 60, "resets")
-        assert counted(sidecar, "pipeline_replays_total") >= 1
+        assert counted(sidecar, "pipeline_resends_total") >= 1
         before = clients.responses
         wait_until(lambda: clients.responses > before + 200, 30, "more answers")
     assert set(clients.statuses) == {200}, clients.statuses
@@ -340,7 +340,7 @@ def test_after_a_stall_reads_are_sent_once_more_and_writes_are_not():
         for method, client in behind.items():
             assert waiting.response(client).body == f"/{method}".encode()
         assert sidecar.get("/new").body == b"/new"
-        assert [counted(sidecar, f"pipeline_{name}_total") for name in ("stalls", "replays", "requests")] \
+        assert [counted(sidecar, f"pipeline_{name}_total") for name in ("stalls", "resends", "requests")] \
             == [1, 2, 7]
         gate.set()
         assert waiting.response(slow).body == b"/slow"
@@ -388,7 +388,7 @@ def test_reloads_and_the_end_lose_nothing():
         # switch to pooled connections
         status, _ = sidecar.reload(route(cluster="app") + cluster("app", upstream.port))
         assert status == 200
-        wait_until(lambda: "channels" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20,
+        wait_until(lambda: "pipelined_connections" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20,
                    "pooled")
         wait_until(lambda: counted(sidecar, "pipeline_depth") == 0, 10, "the last answers")
         before = clients.responses
