@@ -195,7 +195,7 @@ void describe(FieldVisitor& v, StoreSettings& s) {
                     "`url`. Outrider rereads the file every second, and uses a changed password for new "
                     "connections. If the file contains a whole store URL, only its password is used. If that "
                     "URL later changes to another user, host or database, the sidecar keeps its current "
-                    "login and raises the `restart` alert."});
+                    "login and raises the `restart_required` alert."});
     v.list("encryption_keys", s.encryption_keys, parse_secret, {1, 4},
            {.unset = "none: responses are stored unencrypted",
             .values = "keys of 32 to 256 characters",

@@ -47,7 +47,7 @@ def test_missing_marks_are_a_finding_and_risks_are_not(findings):
             sidecar_on(server.url(), idempotency={"on_unknown": "fence"}) as sidecar:
         assert findings(sidecar) == {}
         post(sidecar, "forgotten")
-        wait_until(lambda: b"unmarked all" in sidecar.admin("/overview").body, interval=0.1)
+        wait_until(lambda: b"exactly_once_mark_missing all" in sidecar.admin("/overview").body, interval=0.1)
         assert "without outrider.mark()" in findings(sidecar)["alert"]
 
 

@@ -37,7 +37,7 @@ def test_a_store_keeps_its_identity_as_long_as_its_keys(kind, shop):
         for _ in range(2):
             with sidecar_with(store, keyed_body(shop.port)) as sidecar:
                 wait_until(lambda: sidecar.json("/overview?brief")["stores"])
-                assert "store keys" not in severities(sidecar), "a start must wake nobody"
+                assert "store_unavailable keys" not in severities(sidecar), "a start must wake nobody"
                 pages.append(store_page(sidecar))
             clock.advance(1000)
     assert all(page["ok"] for page in pages)
@@ -110,7 +110,7 @@ def test_damaged_log_bounds_its_loss_only_if_a_later_record_proves_the_bound(sho
         segment.write_bytes(damage(segment.read_bytes()))
         with sidecar_with(store, keyed_body(shop.port)) as sidecar:
             wait_until(lambda: f"{loss} of its records are lost" in sidecar.log(None))
-            wait_until(lambda: severities(sidecar).get("damaged keys") == "critical")
+            wait_until(lambda: severities(sidecar).get("store_data_loss_suspected keys") == "critical")
 
 
 def test_only_the_creation_of_a_log_at_a_relative_path_warns(shop, tmp_path):

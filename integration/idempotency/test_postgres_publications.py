@@ -95,7 +95,7 @@ def test_advice_fixes_a_restore_without_privileges(server):
 @pytest.mark.slow
 def test_a_cleanup_that_keeps_failing_warns_until_the_schema_is_applied(server):
     def warns():
-        return severities(sidecar).get("cleanup keys") == "warning"
+        return severities(sidecar).get("store_cleanup_failing keys") == "warning"
 
     server.sql(f"{AS_IN_0_7}; {PUBLISH_ALL}")
     with sidecar_on(server.url()) as sidecar:

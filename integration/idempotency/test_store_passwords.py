@@ -77,7 +77,7 @@ def test_a_reload_refuses_a_new_password_file_that_is_unusable(server, tmp_path)
 
 
 def needs_restart(sidecar):
-    return "restart" in [alert["id"] for alert in sidecar.json("/overview")["alerts"]]
+    return "restart_required" in [alert["id"] for alert in sidecar.json("/overview")["alerts"]]
 
 
 @pytest.mark.parametrize("old, new", [("sidecar", "app"), ("127.0.0.1", "other"), ("/shop", "/other")])

@@ -192,7 +192,7 @@ def test_first_dashboard_row_shows_problems(scene):
     for title in "Not ready", "Endpoints out", "No leader":
         prometheus.waits_to_show(title, 1)
     (alerts,) = PANELS["Alerts"]["targets"]
-    wait_until(lambda: "endpoints app" in [labels["id"] for labels, _ in prometheus.series(alerts)])
+    wait_until(lambda: "endpoints_unusable app" in [labels["id"] for labels, _ in prometheus.series(alerts)])
 
 
 @pytest.mark.needs("promtool")

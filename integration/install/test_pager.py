@@ -81,9 +81,9 @@ class Replica:
                 yield "http_requests_total", {**route, "code": code}, total(requests)
 
         if 100 * total(self.fails, now - 1) > (self.rate if route == main else 0):
-            yield alert("traffic failures", "failures", **route)
+            yield alert("requests_failing", "failures", **route)
         elif total(self.refuses, now - 1) >= 3:
-            yield alert("traffic failures", "refusals", **route)
+            yield alert("requests_failing", "refusals", **route)
         yield from (alert(kind, WORST_HARM[kind]) for kind, during in self.alerts.items() if now in during)
 
 
@@ -99,7 +99,7 @@ class Node:
 
 
 def hung(rate, abandoned):
-    return Replica(rate, abandoned=abandoned, alerts={"traffic overdue": minute_after(abandoned)})
+    return Replica(rate, abandoned=abandoned, alerts={"requests_overdue": minute_after(abandoned)})
 
 
 WELL, FAILS_ALL = Replica(), Replica(fails=per_minute(60))
@@ -127,7 +127,7 @@ OUTAGES = {
     "it hangs for one minute in every five":
         ("ServiceHangs", 12, [hung(60, per_minute(60, ONE_MINUTE_IN_FIVE))]),
     "it hangs, and clients never give up":
-        ("MostReplicasFail", 8, [Replica(0, alerts={"traffic overdue": after(2)})]),
+        ("MostReplicasFail", 8, [Replica(0, alerts={"requests_overdue": after(2)})]),
 
     "all applications are dead": ("ServiceDown", 5, 2 * [DEAD_APPLICATION]),
     "all pods fail their readiness probes": ("ServiceDown", 5, 2 * [Replica(0, pod_unready=LASTING)]),
@@ -135,17 +135,17 @@ OUTAGES = {
     "the application crashes in a loop": ("ServiceDown", 5, [Replica(unready={*LASTING} - {*LASTING[4::5]})]),
     "a service is dead beside a healthy one": ("ServiceDown", 5, [DEAD_APPLICATION, Replica(job="blog")]),
     "cold standbys lose all wrappers":
-        ("ServiceDown", 5, 3 * [Replica(unready=LASTING, alerts={"no leader": LASTING})]),
+        ("ServiceDown", 5, 3 * [Replica(unready=LASTING, alerts={"no_leader": LASTING})]),
 
-    "the certificate expires": ("MostReplicasFail", 6, 2 * [Replica(0, alerts={"certificates": LASTING})]),
+    "the certificate expires": ("MostReplicasFail", 6, 2 * [Replica(0, alerts={"tls_certificate_unusable": LASTING})]),
     "payments are 0.1 %, and the store is down":
-        ("MostReplicasFail", 6, [Replica(500, fails=one_every(2), alerts={"store": LASTING})]),
+        ("MostReplicasFail", 6, [Replica(500, fails=one_every(2), alerts={"store_unavailable": LASTING})]),
     "an idle group loses its majority":
-        ("MostReplicasFail", 6, [Replica(0, alerts={"no leader": LASTING})] + 2 * [DEAD_SIDECAR]),
+        ("MostReplicasFail", 6, [Replica(0, alerts={"no_leader": LASTING})] + 2 * [DEAD_SIDECAR]),
 
     "the store is down, and a payment is forwarded":
-        ("DuplicateExecutionPossible", 1, [Replica(alerts={"store": first(0.5), "traffic unprotected": first(2)})]),
-    "a handler does not mark": ("DuplicateExecutionPossible", 1, [Replica(alerts={"unmarked": first(1)}), WELL]),
+        ("DuplicateExecutionPossible", 1, [Replica(alerts={"store_unavailable": first(0.5), "requests_unprotected": first(2)})]),
+    "a handler does not mark": ("DuplicateExecutionPossible", 1, [Replica(alerts={"exactly_once_mark_missing": first(1)}), WELL]),
 
     "the quorum has no leader": ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
     "all nodes of the quorum are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
@@ -156,7 +156,7 @@ OUTAGES = {
         ("RequestsFail", 6, [Replica(0, fails=per_minute(12))]),
     "LIMIT: a stranger keeps abandoning an idle route's slow requests":
         ("ServiceHangs MostReplicasFail", 6,
-         [Replica(0, abandoned=per_minute(12), alerts={"traffic unserved": LASTING})]),
+         [Replica(0, abandoned=per_minute(12), alerts={"requests_rejected_or_abandoned": LASTING})]),
 }
 
 CALM = {
@@ -168,32 +168,32 @@ CALM = {
     "clients leave event streams or long polls": [Replica(abandoned=per_minute(20))],
     "clients leave streams, and two requests fail": [Replica(abandoned=per_minute(20), fails=TWO)],
 
-    "PostgreSQL restarts or stalls": [Replica(0, fails=burst(10), alerts={"store": first(0.5)}), Replica(0)],
+    "PostgreSQL restarts or stalls": [Replica(0, fails=burst(10), alerts={"store_unavailable": first(0.5)}), Replica(0)],
     "PostgreSQL fails over for 90 s":
-        2 * [Replica(fails=per_minute(10, first(1.5)), alerts={"store": first(1.5)})],
+        2 * [Replica(fails=per_minute(10, first(1.5)), alerts={"store_unavailable": first(1.5)})],
     "PostgreSQL stalls for two minutes, and clients give up": 2 * [hung(60, per_minute(60, first(2)))],
     "a deploy of 100 s": [Replica(absent=after(2)), Replica(absent=BEFORE, unready=first(2))],
     "the only replica restarts for 100 s": [Replica(unready=first(2), fails=burst(3))],
     "scale to zero": [Replica(dead=first(0.5), absent=after(0.5))],
-    "one application of two is dead": [Replica(unready=LASTING, alerts={"endpoints": LASTING}), WELL],
+    "one application of two is dead": [Replica(unready=LASTING, alerts={"endpoints_unusable": LASTING}), WELL],
     "one sidecar of two is dead": [DEAD_SIDECAR, WELL],
     "a new replica starts late":
-        [Replica(absent=BEFORE, unready=first(6), alerts={"endpoints": first(6)}), WELL],
+        [Replica(absent=BEFORE, unready=first(6), alerts={"endpoints_unusable": first(6)}), WELL],
     "most replicas are new and start slowly":
-        3 * [Replica(absent=BEFORE, unready=first(7), alerts={"endpoints": first(7)})] + [WELL],
-    "an unused upstream is down": 2 * [Replica(alerts={"endpoints": LASTING})],
+        3 * [Replica(absent=BEFORE, unready=first(7), alerts={"endpoints_unusable": first(7)})] + [WELL],
+    "an unused upstream is down": 2 * [Replica(alerts={"endpoints_unusable": LASTING})],
     "one pod of two fails its readiness probe":
         [Replica(0, pod_unready=LASTING), Replica(pod_unready=BEFORE)],
-    "the leader changes": 3 * [Replica(alerts={"no leader": first(0.5)})],
+    "the leader changes": 3 * [Replica(alerts={"no_leader": first(0.5)})],
     "one node of the quorum is cut off": [Node(leaderless=LASTING), Node(), Node()],
 
-    "six plain requests to an idle TLS port": [Replica(0, alerts={"traffic handshakes": minute_after(TWO)})],
-    "a scanner stays at an idle TLS port": [Replica(0, alerts={"traffic handshakes": LASTING})],
+    "six plain requests to an idle TLS port": [Replica(0, alerts={"tls_handshakes_failing": minute_after(TWO)})],
+    "a scanner stays at an idle TLS port": [Replica(0, alerts={"tls_handshakes_failing": LASTING})],
     "favicons": [Replica(refuses=one_every(2), route="")],
     "a scanner of paths on an idle service": [Replica(0, refuses=per_minute(12), route="")],
     "a stranger posts without a key": [Replica(0, refuses=per_minute(12), route="pay")],
-    "anonymous requests follow a deploy": [Replica(alerts={"unprotected": LASTING}), WELL],
-    "a stranger causes evictions": [Replica(alerts={"traffic evicted": LASTING})],
+    "anonymous requests follow a deploy": [Replica(alerts={"content_deduplication_ineffective": LASTING}), WELL],
+    "a stranger causes evictions": [Replica(alerts={"slow_clients_evicted": LASTING})],
     "one client hits its rate limit": [Replica(refuses=per_minute(20))],
 
     # These scenarios do not page on-call, although ideally they would.
@@ -201,7 +201,7 @@ CALM = {
     "LIMIT: two services share a job, and one is dead": [DEAD_APPLICATION, WELL],
     "LIMIT: quiet and hung, but probes succeed": [Replica(8, abandoned=per_minute(2))],
     "LIMIT: all fail, one request in five minutes": [Replica(0, fails=one_every(5))],
-    "LIMIT: all clients distrust a valid certificate": [Replica(0, alerts={"traffic handshakes": LASTING})],
+    "LIMIT: all clients distrust a valid certificate": [Replica(0, alerts={"tls_handshakes_failing": LASTING})],
     "LIMIT: every request gets a 4xx from the sidecar": [Replica(refuses=per_minute(60))],
     "LIMIT: all pods are gone": [Replica(absent=LASTING)],
 }

@@ -47,7 +47,7 @@ def test_one_dead_service_of_two_only_warns():
     with app() as doomed, app() as well, replica(doomed, health={"interval": "100ms"}) as one, \
             replica(well) as other:
         doomed.stop()
-        wait_until(lambda: severities(one).get("endpoints app") == "critical")
+        wait_until(lambda: severities(one).get("endpoints_unusable app") == "critical")
         check_scrapes(watch([one, other], 10, lambda _: other.get()), {"Warning": "warning"})
 
 
@@ -77,7 +77,7 @@ def test_postgres_restart_pages_on_call_only_if_a_request_ran_unprotected(keys, 
             database.kill()
             for _ in range(3):
                 post(sidecar, key)
-            wait_until(lambda: "store keys" in severities(sidecar))
+            wait_until(lambda: "store_unavailable keys" in severities(sidecar))
         elif minute == 0.5:
             database.start()
 

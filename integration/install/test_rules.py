@@ -31,8 +31,8 @@ def test_the_reference_gives_the_severity_and_the_minutes_of_each_rule():
 
 
 def test_an_alert_that_keeps_changing_its_severity_warns():
-    assert_fired({'outrider_alert{id="endpoints app",severity="warning",harm="none"}': "1 stale " * 10,
-                  'outrider_alert{id="endpoints app",severity="critical",harm="failures"}': "stale 1 " * 10},
+    assert_fired({'outrider_alert{id="endpoints_unusable app",severity="warning",harm="none"}': "1 stale " * 10,
+                  'outrider_alert{id="endpoints_unusable app",severity="critical",harm="failures"}': "stale 1 " * 10},
                  Warning="warning")
 
 

@@ -68,12 +68,12 @@ def test_alert_names_the_disk_while_a_vote_cannot_be_stored(group_on_small_disks
     old, full, _ = settle(group)
     fill_disk(full, before="rm leadership.ledger")
     old.kill()
-    alert = wait_until(lambda: alerts(full).get("state ledger"), what="the alert")
+    alert = wait_until(lambda: alerts(full).get("state_directory_unwritable ledger"), what="the alert")
     assert "cannot store its vote" in alert["what"] and "no space left" in alert["details"][0].lower()
 
     shell_in_state(full, "rm filler")
     group.leader(besides=[old])
-    wait_until(lambda: "state ledger" not in alerts(full), what="the end of the alert")
+    wait_until(lambda: "state_directory_unwritable ledger" not in alerts(full), what="the end of the alert")
 
 
 # ---- DNS ----

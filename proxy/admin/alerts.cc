@@ -29,7 +29,7 @@ std::string pause_detail(PauseState state) {
 void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const std::string& name,
                      const std::vector<EndpointStatus>& statuses) {
     std::size_t usable = 0;
-    Alert endpoints{.id = {"endpoints", name}};
+    Alert endpoints{.id = {"endpoints_unusable", name}};
     for (const EndpointStatus& status : statuses) {
         if (status.usable) {
             ++usable;
@@ -79,7 +79,7 @@ void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cl
     }
     if (details.empty()) return;
     out.push_back(
-        {.id = {"pipelining", cluster.name},
+        {.id = {"pipelining_out_of_order", cluster.name},
          .what = "Cluster " + cluster.name + ": an endpoint responded to pipelined requests out of order",
          .action = "Set channel.mode = \"pooled\". Outrider withheld that response, but a response "
                    "without X-Request-Id would reach the wrong client.",
@@ -95,18 +95,18 @@ void check_discovery(std::vector<Alert>& out, const Discovery& discovery,
     const auto& source = cluster.discover;
     if (source &&
         (source->kind == config::DiscoverKind::kRegistry || source->kind == config::DiscoverKind::kGossip)) {
-        out.push_back({.id = {"discovery", name},
+        out.push_back({.id = {"discovery_failing", name},
                        .what = "Cluster " + name + ": " + config::to_string(*source) + " is not responding",
                        .action = "Fix the error above. The last known endpoints remain in use.",
                        .details = {failure}});
     } else if (source && source->kind == config::DiscoverKind::kKubernetes) {
-        out.push_back({.id = {"discovery", name},
+        out.push_back({.id = {"discovery_failing", name},
                        .what = "Cluster " + name + ": " + failure,
                        .action = "Fix this error. While the API server is unreachable or denies access, the "
                                  "last known endpoints remain in use."});
     } else {
         out.push_back(
-            {.id = {"discovery", name},
+            {.id = {"discovery_failing", name},
              .what = "Cluster " + name + ": the DNS lookup failed",
              .action = "Check the host name and the DNS resolver. The last known endpoints remain in use.",
              .details = {failure}});
@@ -123,7 +123,7 @@ void check_waiting(std::vector<Alert>& out, const ClusterEntry& cluster, const P
         waiting += metrics.pending->value();
 
     if (pause != nullptr && contains(pause->clusters, name)) {
-        out.push_back({.id = {"paused", name},
+        out.push_back({.id = {"cluster_paused", name},
                        .what = "Cluster " + name + " is paused and is holding " +
                                count_of(static_cast<std::uint64_t>(waiting), "request"),
                        .action = "`outrider pause` is restarting the service. The pause ends automatically, "
@@ -132,7 +132,7 @@ void check_waiting(std::vector<Alert>& out, const ClusterEntry& cluster, const P
                        .since = pause->since});
     } else if (waiting > 0) {
         out.push_back(
-            {.id = {"waiting", name},
+            {.id = {"requests_waiting", name},
              .severe = none_usable,
              .what = "Cluster " + name + ": " + count_of(static_cast<std::uint64_t>(waiting), "request") +
                      (waiting == 1 ? " is waiting" : " are waiting") + " for an endpoint or a connection",
@@ -147,7 +147,7 @@ void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, Wall
     if (!peer) return;
     const std::string& name = listener.settings->name;
     out.push_back(
-        {.id = {"forwarding", name},
+        {.id = {"forwarding_headers_dropped", name},
          .what = "Listener " + name + " is dropping X-Forwarded-For and X-Forwarded-Proto from " + *peer,
          .action = std::string(kDroppedForwarding.advice)});
 }
@@ -157,7 +157,7 @@ void check_batch_queue(std::vector<Alert>& out, const RouteEntry& route, WallTim
     const std::optional<std::string> why = route.batch.front().backlog->recent_detail(now);
     if (!why) return;
     const std::string& name = route.settings->name;
-    out.push_back({.id = {"traffic queue", name},
+    out.push_back({.id = {"batch_queue_slow", name},
                    .what = "Route " + name + ": requests waited in Outrider's batch queue because " + *why,
                    .action = std::string(kBatchBacklog.advice)});
 }
@@ -167,19 +167,19 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
     const std::string& name = route.settings->name;
     if (const std::optional<std::string> why = route.idempotency->keyless.recent_detail(now)) {
         out.push_back(
-            {.id = {"keyless", name},
+            {.id = {"webhook_executed_without_key", name},
              .what = "Route " + name + ": the service accepted a request without an idempotency key",
              .action = std::string(kKeylessRequest.advice),
              .details = {*why}});
     }
     if (const std::optional<std::string> store = route.idempotency->ran_without_store.recent_detail(now)) {
         out.push_back(
-            {.id = {"traffic unprotected", name},
+            {.id = {"requests_unprotected", name},
              .what = "Route " + name + ": a request ran unprotected because store " + *store + " failed",
              .action = std::string(kRanWithoutStore.advice)});
     }
     if (const std::optional<std::string> why = route.idempotency->unreadable.recent_detail(now)) {
-        out.push_back({.id = {"unreadable", name},
+        out.push_back({.id = {"stored_response_unreadable", name},
                        .what = "Route " + name + ": a stored response cannot be read",
                        .action = std::string(kUnreadableResponse.advice),
                        .details = {*why}});
@@ -193,7 +193,7 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
     if (route.settings->idempotency->content() && since_reload(kUnprotected) >= kUnusableRequestsMin &&
         since_reload(kFirst) + since_reload(kReplayed) == 0) {
         out.push_back(
-            {.id = {"unprotected", name},
+            {.id = {"content_deduplication_ineffective", name},
              .what = "Route " + name + ": every request so far was forwarded without protection",
              .action = "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
     }
@@ -203,7 +203,7 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
         total(kMissing) + total(kMalformed) >= kUnusableRequestsMin &&
         total(kFirst) + total(kReplayed) == 0) {
         out.push_back(
-            {.id = {"refused", name},
+            {.id = {"webhook_deliveries_rejected", name},
              .what = "Route " + name +
                      ": every delivery so far was rejected because it had no usable idempotency key",
              .action = "Compare the route's `key` setting with what the sender sends. The 400 response in "
@@ -232,7 +232,7 @@ void check_cluster_ids(std::vector<Alert>& out, const client::Client& control) {
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
         out.push_back(
-            {.id = {"quorum"},
+            {.id = {"control_plane_unreachable"},
              .what = "This sidecar cannot reach the control plane; it keeps its config version and endpoints",
              .action = "Run `outrider ctl status`, and check the network connection to control.endpoints.",
              .details = {rollouts.failure()}});
@@ -242,7 +242,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     const std::string version = "config version " + std::to_string(participant.committed().id.number);
     if (rollout::Lines why = participant.refusal(); !why.empty()) {
         out.push_back(
-            {.id = {"version"},
+            {.id = {"config_version_not_served"},
              .severe = participant.suspended(),
              .what = "This sidecar is not serving the current " + version,
              .action =
@@ -251,27 +251,27 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
     if (participant.distrusts_quorum()) {
         out.push_back(
-            {.id = {"signature"},
+            {.id = {"config_version_untrusted"},
              .what =
                  "The current config version has no trusted signature, so new sidecars may respond with 503",
              .action = "Run `outrider ctl rollout apply` with a --signing-key that is listed in "
                        "control.rollout_keys."});
     }
     if (const std::string doubt = participant.doubt(); !doubt.empty()) {
-        out.push_back({.id = {"unconfirmed"},
+        out.push_back({.id = {"config_version_unconfirmed"},
                        .what = "This sidecar started without the control plane and " + doubt,
                        .action = "Restore the control plane, or the network connection to control.endpoints. "
                                  "The sidecar then loads the current config version."});
     }
     if (!participant.disk_error().empty()) {
         out.push_back(
-            {.id = {"state"},
+            {.id = {"state_directory_unwritable"},
              .what = "This sidecar cannot save its config version, so a restart requires the control plane",
              .action = "Free up disk space in the node.state directory, or fix its permissions.",
              .details = {participant.disk_error()}});
     }
     if (participant.file_overridden()) {
-        out.push_back({.id = {"overridden"},
+        out.push_back({.id = {"local_config_overridden"},
                        .what = "Route and cluster changes in the local config file have no effect because " +
                                version + " overrides them",
                        .action = std::string(rollout::kOverriddenAdvice)});
@@ -280,7 +280,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     // canaries, and would therefore always fail its canary phase.
     if (const std::string how = rollout::describe(rollouts.participant().own_file());
         !how.empty() && !rollouts.participant().canary()) {
-        out.push_back({.id = {"own file"},
+        out.push_back({.id = {"local_config_protections_differ"},
                        .what = "The local config file is " + how + " than the config version in use",
                        .action = "Compare them with `outrider ctl rollout diff FILE`. Then apply the file, "
                                  "or copy the config version's routes into the file and reload."});
@@ -292,7 +292,7 @@ void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallT
     if (!context || !files.valid() || !files.problem().empty()) return;
     for (const tls::Certificate& certificate : context->chain()) {
         if (!certificate.expires_soon(now)) continue;
-        out.push_back({.id = {"expiry"},
+        out.push_back({.id = {"tls_certificate_expiring"},
                        .what = "A certificate in [tls] expires at " + rfc3339(certificate.not_after),
                        .action = "Check the program that renews tls.certificate. TLS connections fail once "
                                  "the certificate expires."});
@@ -305,13 +305,13 @@ void check_file(std::vector<Alert>& out, const Server& server) {
         std::vector<std::string> why = rejection->messages;
         if (why.size() > kDetailsMax) why.resize(kDetailsMax);
         out.push_back(
-            {.id = {"configuration"},
+            {.id = {"config_reload_rejected"},
              .what = "The new configuration was rejected; the previous one remains in use",
              .action = "Fix " + server.config_path() + ", then run `outrider reload` or send SIGHUP.",
              .details = std::move(why),
              .since = rejection->since});
     } else if (const std::string difference = server.file_difference(); !difference.empty()) {
-        out.push_back({.id = {"file"},
+        out.push_back({.id = {"config_file_not_reloaded"},
                        .what = "The file " + server.config_path() + " " + difference,
                        .action = std::string("Run `") +
                                  (server.pod().in_kubernetes ? "kubectl exec POD -c outrider -- " : "") +
@@ -324,7 +324,7 @@ void check_restart(std::vector<Alert>& out, const Server& server) {
     if (const std::vector<std::string> logins = server.stores().changed_logins(); !logins.empty()) {
         keys.insert(keys.begin(), logins.begin(), logins.end());
         out.push_back(
-            {.id = {"restart"},
+            {.id = {"restart_required"},
              .what =
                  "A key store's password_file specifies a different login; the previous login remains in use",
              .action = "Restart all sidecars with the new `url` before the previous login stops working; in "
@@ -332,7 +332,7 @@ void check_restart(std::vector<Alert>& out, const Server& server) {
                        "different database.",
              .details = std::move(keys)});
     } else if (!keys.empty()) {
-        out.push_back({.id = {"restart"},
+        out.push_back({.id = {"restart_required"},
                        .what = "Some reloaded settings differ from those in use",
                        .action = "Restart the sidecar. These settings take effect only at startup.",
                        .details = std::move(keys)});
@@ -341,13 +341,13 @@ void check_restart(std::vector<Alert>& out, const Server& server) {
 
 void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
     if (gossip.isolated()) {
-        out.push_back({.id = {"gossip isolated"},
+        out.push_back({.id = {"gossip_isolated"},
                        .what = "No member listed in gossip.join has responded",
                        .action = "Check that the addresses in gossip.join are correct, that gossip.keys "
                                  "matches the other members, and that both UDP and TCP are allowed."});
     }
     if (gossip.core().udp_blocked()) {
-        out.push_back({.id = {"gossip udp"},
+        out.push_back({.id = {"gossip_udp_blocked"},
                        .what = "UDP is blocked for gossip: members respond only over TCP",
                        .action = "Open the UDP port of gossip.listen between all members. Until then, "
                                  "callers take seconds longer to notice a drain."});
@@ -398,7 +398,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
                                const std::vector<StoreReport>& stores, WallTime now) {
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
-        out.push_back({.id = {"ready"},
+        out.push_back({.id = {"sidecar_not_ready"},
                        .what = "This sidecar is not ready: " + reason,
                        .action = "Load balancers send it no new requests until /ready returns 200."});
     }
@@ -423,21 +423,21 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     for (const Leadership::View& group : server.leadership().view())
         add_token_alert(out, group);
     for (const ReachWatch::Finding& finding : server.leadership().reach_findings())
-        out.push_back({.id = {"reach", finding.group},
+        out.push_back({.id = {"guarded_listener_unreachable", finding.group},
                        .what = "Group " + finding.what,
                        .action = finding.action + "."});
     for (const StoreReport& store : stores)
         add_store_alerts(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {
         out.push_back(
-            {.id = {"certificates"},
+            {.id = {"tls_certificate_unusable"},
              .severe = !server.certificates().valid(),
              .what = "The [tls] certificate files cannot be used: " + problem,
              .action = "Check the program that renews them. /certificates shows the certificates in use."});
     }
     if (server.quorum() != nullptr && !server.quorum()->secret_refusal().empty()) {
         out.push_back(
-            {.id = {"quorum secret"},
+            {.id = {"control_plane_secret_rejected"},
              .what = "The control plane rejects this sidecar because its secret is missing or wrong",
              .action = "Set control.secret to the control plane's secret, and restart the sidecar.",
              .details = {server.quorum()->secret_refusal()}});

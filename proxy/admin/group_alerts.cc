@@ -26,7 +26,7 @@ std::string wrapper_advice(const std::string& group) {
 
 Alert no_leader_alert(const config::LeadershipSettings& settings, const Leadership::View& view) {
     const std::string& group = settings.name;
-    Alert alert{.id = {"no leader", group},
+    Alert alert{.id = {"no_leader", group},
                 .what = "This sidecar sees no leader for group " + group,
                 .action =
                     "Run `outrider ctl leadership list` on each member. A member can be the leader only "
@@ -60,20 +60,20 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
     const std::string& name = view.group;
     const std::string group = "Group " + name + ": ";
     if (!view.standby_mismatch.empty()) {
-        out.push_back({.id = {"standby", name},
+        out.push_back({.id = {"group_standby_mismatch", name},
                        .what = group + view.standby_mismatch,
                        .action = "Set `standby` to the same value on all members, and restart the ones you "
                                  "change. While a hot member is the leader, no wrapper starts the program. "
                                  "While a cold member is the leader, the program may run twice."});
     }
     if (view.port_taken) {
-        out.push_back({.id = {"port", name},
+        out.push_back({.id = {"exec_port_in_use", name},
                        .what = group + view.detail,
                        .action = "Stop that process, which may be a second copy of the program (find it with "
                                  "`ss -ltnp`). Until then, this member cannot become the leader."});
     }
     if (!view.program_problem.empty()) {
-        out.push_back({.id = {"program", name},
+        out.push_back({.id = {"exec_program_failing", name},
                        .severe = view.leads && !view.admits,
                        .what = group + view.program_problem,
                        .action = "Check the output of `outrider exec`." +
@@ -83,13 +83,13 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
                        .details = {"This member: " + view.detail}});
     }
     if (view.several_wrappers) {
-        out.push_back({.id = {"wrappers", name},
+        out.push_back({.id = {"exec_multiple_wrappers", name},
                        .what = group + "several wrappers are connected to this sidecar",
                        .action = "Point the --admin flag of each `outrider exec` at its own sidecar."});
     }
     if (view.lacks_wrapper && !view.leader.empty()) {
         out.push_back(
-            {.id = {"no wrapper", name},
+            {.id = {"exec_wrapper_missing", name},
              .what = group + "this member cannot take over because no wrapper (`outrider exec`) is connected",
              .action = wrapper_advice(name)});
     }
@@ -99,7 +99,7 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
 // group loses its majority.
 void check_voters(std::vector<Alert>& out, const config::LeadershipSettings& group,
                   const std::map<std::string, bool>& running) {
-    Alert alert{.id = {"voters", group.name},
+    Alert alert{.id = {"group_voters_unresponsive", group.name},
                 .action =
                     "Start the member, or check its UDP port and secret. The group cannot have a leader "
                     "without a majority of its voters."};
@@ -130,14 +130,14 @@ void add_group_alerts(std::vector<Alert>& out, const Leadership& leadership,
             out.push_back(no_leader_alert(group, first));
         if (group.backend == config::LeadershipBackend::kKubernetes && !first.problem.empty()) {
             out.push_back(
-                {.id = {"lease", group.name},
+                {.id = {"kubernetes_lease_failing", group.name},
                  .severe = first.leader.empty(),
                  .what = "Group " + group.name + ": " + first.problem,
                  .action = "Run `kubectl describe lease " + group.name +
                            "`. A leader that cannot renew the Lease steps down when its lease expires."});
         }
         if (const std::string key = leadership.unproven_key(group.name); !key.empty()) {
-            out.push_back({.id = {"unproven", group.name},
+            out.push_back({.id = {"group_record_unauthenticated", group.name},
                            .severe = key.ends_with("/leader"),
                            .what = "Group " + group.name +
                                    ": a record in the control plane was not written with the group's secret",
@@ -148,7 +148,7 @@ void add_group_alerts(std::vector<Alert>& out, const Leadership& leadership,
         }
         if (!first.vote_error.empty()) {
             out.push_back(
-                {.id = {"state", group.name},
+                {.id = {"state_directory_unwritable", group.name},
                  .what = "Group " + group.name +
                          ": this member cannot store its vote, so it does not count toward a majority",
                  .action = kVoteStorageAdvice,
@@ -161,7 +161,7 @@ void add_group_alerts(std::vector<Alert>& out, const Leadership& leadership,
 
 void add_position_alerts(std::vector<Alert>& out, const Leadership::View& group) {
     if (!group.loss.empty()) {
-        out.push_back({.id = {"old data", group.group},
+        out.push_back({.id = {"leader_position_decreased", group.group},
                        .what = "Group " + group.group + ": " + group.loss,
                        .action = "Check the service's storage, and restore its data from a replica that has "
                                  "those writes. If no writes are missing, make its health check and reads "
@@ -169,13 +169,13 @@ void add_position_alerts(std::vector<Alert>& out, const Leadership::View& group)
                                  "it shows the positions from the last drop that ended a leader's term."});
     }
     if (group.gap) {
-        out.push_back({.id = {"gap", group.group},
+        out.push_back({.id = {"leader_missing_writes", group.group},
                        .what = "Group " + group.group + ": " + describe(*group.gap),
                        .action = "Save the former leader's data before you reattach it, and recover the "
                                  "missing writes from it."});
     }
     if (group.deadlock) {
-        out.push_back({.id = {"stale", group.group},
+        out.push_back({.id = {"all_replicas_lagging", group.group},
                        .what = "Group " + group.group + ": " + describe(*group.deadlock),
                        .action = remedy(*group.deadlock, group.group)});
     }
@@ -183,7 +183,7 @@ void add_position_alerts(std::vector<Alert>& out, const Leadership::View& group)
 
 void add_token_alert(std::vector<Alert>& out, const Leadership::View& group) {
     if (group.token_doubt.empty()) return;
-    out.push_back({.id = {"clocks", group.group},
+    out.push_back({.id = {"group_clocks_disagree", group.group},
                    .what = "Group " + group.group + ": the members' clocks did not agree, so fencing token " +
                            std::to_string(group.token) + " may be too low",
                    .action = std::string(kTokenDoubtAdvice),

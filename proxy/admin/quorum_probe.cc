@@ -60,7 +60,7 @@ void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3
 
 std::optional<Alert> QuorumProbe::alert(Instant now) const {
     if (findings_.empty() || now - *probed_at_ > kFindingsKeptFor) return {};
-    return Alert{.id = {"quorum nodes"},
+    return Alert{.id = {"control_plane_node_down"},
                  .what = "A control-plane node is down or unreachable",
                  .action =
                      "Run `outrider ctl status`, and start the node or fix control.endpoints. The control "

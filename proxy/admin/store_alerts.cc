@@ -26,7 +26,7 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
     const std::uint64_t unknown = store.status.unknown.value_or(0);
     if (unknown == 0) return;
     Alert alert{
-        .id = {"unknown", store.name},
+        .id = {"key_outcomes_unknown", store.name},
         .what = "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
         .action =
             "Run `outrider keys list --state unknown`, and look up each request in the service after its "
@@ -44,7 +44,7 @@ void check_losses(std::vector<Alert>& out, const StoreReport& store) {
     if (!status.damage.empty()) {
         const bool log = status.kind == "log";
         out.push_back(
-            {.id = {"damaged", store.name},
+            {.id = {"store_data_loss_suspected", store.name},
              .what = "Store " + store.name +
                      " may have lost keys: " + (log ? "its log is damaged" : "it was emptied or replaced"),
              .action = log ? "Each lost record affects one idempotency key, whose retry may be executed "
@@ -58,7 +58,7 @@ void check_losses(std::vector<Alert>& out, const StoreReport& store) {
     }
     if (!status.risks.empty()) {
         out.push_back(
-            {.id = {"risks", store.name},
+            {.id = {"store_may_lose_keys", store.name},
              .what = "Store " + store.name + " may lose keys",
              .action = "Fix these risks. If a key is lost, a retry with that key is executed again.",
              .details = status.risks});
@@ -84,14 +84,14 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
             ? "Raise max_disk, enlarge the disk, or shorten the routes' TTL (`window`)."
             : "Raise max_memory, shorten the routes' TTL (`window`), or store the keys on disk.";
     if (status.keys_kept_for) {
-        out.push_back({.id = {"window", store.name},
+        out.push_back({.id = {"store_keys_evicted", store.name},
                        .what = "Store " + store.name + " is full and keeps keys for only " +
                                rough_duration(*status.keys_kept_for),
                        .action = "A later retry is executed again. " + advice,
                        .details = store.largest_paths});
     }
     if (status.responses_kept_for) {
-        out.push_back({.id = {"responses", store.name},
+        out.push_back({.id = {"store_responses_evicted", store.name},
                        .what = "Store " + store.name + " is full and keeps responses for only " +
                                rough_duration(*status.responses_kept_for),
                        .action = "A later retry gets 409 instead of the stored response. " + advice,
@@ -103,7 +103,7 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
     if (shortage && 100 * shortage->used_bytes >= kForecastFromPercent * shortage->limit_bytes) {
         const bool of_index = status.kind == "log" && !shortage->of_disk;
         out.push_back(
-            {.id = {"forecast", store.name},
+            {.id = {"store_filling_up", store.name},
              .what = "Store " + store.name + ": " + forecast_text(*shortage),
              .action = of_index ? "Raise max_memory, or shorten the routes' TTL (`window`)." : advice,
              .details = store.largest_paths});
@@ -135,7 +135,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     const std::string& name = store.name;
     const idempotency::StoreStatus& status = store.status;
     if (!status.ok) {
-        out.push_back({.id = {"store", name},
+        out.push_back({.id = {"store_unavailable", name},
                        .what = "Store " + name +
                                (status.full ? " is full and is rejecting new keys" : " is unavailable"),
                        .action = "Until the store recovers, requests with an idempotency key are rejected or "
@@ -144,14 +144,14 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     }
     if (status.schema_is_old) {
         out.push_back(
-            {.id = {"schema", name},
+            {.id = {"store_schema_outdated", name},
              .what = "Store " + name + " has the schema of an earlier release",
              .action = "Apply `outrider schema postgres` to the store's database. Until then, a corrected "
                        "request gets 422, and an exactly-once route can commit a changed retry twice."});
     }
     if (!status.cleanup_problem.empty()) {
         out.push_back(
-            {.id = {"cleanup", name},
+            {.id = {"store_cleanup_failing", name},
              .what = "Store " + name + " cannot delete expired keys, so its table keeps growing",
              .action =
                  "Fix this error. If a replica identity is missing, apply `outrider schema postgres` again.",
@@ -160,7 +160,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     check_losses(out, store);
     if (const auto percent = percent_of(status.memory_bytes, status.memory_bytes_max);
         percent >= kStoreFullPercent) {
-        out.push_back({.id = {"full", name},
+        out.push_back({.id = {"store_nearly_full", name},
                        .what = "Store " + name + " is " + std::to_string(percent) + " % full",
                        .action = full_store_action(status),
                        .details = store.largest_paths});
@@ -168,7 +168,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     if (const auto percent = percent_of(status.volume_bytes, status.volume_bytes_max);
         percent >= kStoreFullPercent) {
         out.push_back(
-            {.id = {"volume", name},
+            {.id = {"store_disk_nearly_full", name},
              .what = "The disk for store " + name + " is " + std::to_string(percent) + " % full",
              .action = "Enlarge the disk or delete other files on it, but do not delete the store's files. "
                        "When the disk is full, the store rejects new keys with 503."});

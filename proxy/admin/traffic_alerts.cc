@@ -98,7 +98,7 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const Causes causes = causes_of(counts, failed);
     const bool unmatched = causes.size() == 1 && causes.front().first.error == Failure::kNoRoute;
     out.push_back(
-        {.id = {"traffic failures", route.name},
+        {.id = {"requests_failing", route.name},
          .severe = others_fail,
          .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
                              count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
@@ -122,7 +122,7 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
     const std::uint64_t gave_up = sum_of(causes_of(route.counts.outcomes, [](const Ending& ending) {
         return ending.client == Ending::Client::kGaveUp;
     }));
-    out.push_back({.id = {"traffic unserved", route.name},
+    out.push_back({.id = {"requests_rejected_or_abandoned", route.name},
                    .severe = gave_up * 100 >= requests * kHungPercent,
                    .what = fmt::format("{}: {} of {} were rejected or abandoned in the last minute",
                                        subject_of(route), unserved, count_of(requests, "request")),
@@ -140,7 +140,7 @@ void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
         route.counts.outcomes, [](const Ending& ending) { return ending.error == Failure::kBatchResponse; });
     if (causes.empty()) return;
     out.push_back(
-        {.id = {"traffic batch", route.name},
+        {.id = {"batch_response_unsplittable", route.name},
          .what = fmt::format(
              "{}: {} got 502 in the last minute because the response to a batch could not be split",
              subject_of(route), count_of(sum_of(causes), "request")),
@@ -160,11 +160,11 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     const std::uint64_t requests = counts.outcomes.requests();
     if (counts.retries_refused != 0) {
         out.push_back(
-            {.id = {"traffic budget", route.name},
+            {.id = {"retry_budget_exhausted", route.name},
              .what = subject + ": the retry budget is exhausted",
              .action = "Fix the failing endpoints. Raising route.retry.budget would add to their load."});
     } else if (counts.retries >= kSymptomsMin && counts.retries * 100 >= requests * kRetriedPercent) {
-        out.push_back({.id = {"traffic retries", route.name},
+        out.push_back({.id = {"retry_rate_high", route.name},
                        .what = fmt::format("{}: {} retries for {} in the last minute", subject,
                                            counts.retries, count_of(requests, "request")),
                        .action = "Retries are masking an endpoint's failures. The table of clusters shows "
@@ -172,7 +172,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     }
     if (counts.unmarked != 0) {
         out.push_back(
-            {.id = {"unmarked", route.name},
+            {.id = {"exactly_once_mark_missing", route.name},
              .what = subject + ": " + count_of(counts.unmarked, "request") +
                      " succeeded without outrider.mark() in the last minute",
              .action = "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
@@ -180,7 +180,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
              .details = latest_request_line(route.last_unmarked)});
     }
     if (counts.early_marks != 0) {
-        out.push_back({.id = {"early mark", route.name},
+        out.push_back({.id = {"exactly_once_mark_early", route.name},
                        .what = subject + ": " + count_of(counts.early_marks, "request") +
                                " called outrider.mark() too early in the last minute",
                        .action = "Call outrider.mark() last, in the transaction that makes the changes, and "
@@ -194,7 +194,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
 void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     if (counts.shed != 0) {
-        out.push_back({.id = {"traffic shed"},
+        out.push_back({.id = {"file_descriptors_exhausted"},
                        .what = "This sidecar closed " + count_of(counts.shed, "unserved connection") +
                                " in the last minute",
                        .action = "The sidecar ran out of file descriptors. Raise its open file limit, or "
@@ -203,7 +203,7 @@ void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     // Port scanners cause a few failed handshakes, which should not raise an alert.
     if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
     out.push_back(
-        {.id = {"traffic handshakes", route.listener},
+        {.id = {"tls_handshakes_failing", route.listener},
          .what = fmt::format("{}: {} of {} TLS handshakes failed in the last minute", subject_of(route),
                              counts.handshakes_failed, counts.handshakes),
          .action =
@@ -233,7 +233,7 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
     const bool serves_nobody = all.gave_up != 0 && !any_succeeded;
     if (all.overdue < kSymptomsMin && !serves_nobody) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
-    return Alert{.id = {"traffic overdue"},
+    return Alert{.id = {"requests_overdue"},
                  .severe = all.gave_up != 0 || all.longest_wait >= kHungWait,
                  .what = fmt::format("{} {}{}: {} got no response in time during the last minute",
                                      paths.front().method, paths.front().path, others,
@@ -251,7 +251,7 @@ std::optional<Alert> eviction_alert(const EvictionCounts& evictions) {
     std::ranges::stable_sort(counts, std::greater(), &Count::second);
     counts.resize(std::min(counts.size(), kCausesMax));
 
-    Alert alert{.id = {"traffic evicted"},
+    Alert alert{.id = {"slow_clients_evicted"},
                 .what = "Memory ran out in the last minute, so requests from slow clients were evicted",
                 .action =
                     "If these clients are legitimate, raise the sidecar's memory limit. Otherwise block "
@@ -288,7 +288,7 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
     // see them.
     std::ranges::stable_sort(out, std::greater(), &Alert::harm);
     const auto rest = out.begin() + kTrafficAlertsMax - 1;
-    Alert more{.id = {"traffic more"},
+    Alert more{.id = {"route_alerts_truncated"},
                .severe = is_critical(*rest),
                .what = fmt::format("{} more alerts about routes", out.end() - rest),
                .action = "Check the table of routes. This many alerts usually have a common cause."};

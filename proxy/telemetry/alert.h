@@ -25,7 +25,7 @@ struct Alert {
     std::string action{};  // what the operator should do
     std::vector<std::string> details{};
 
-    // Only `traffic failures` has these labels, by which a Prometheus rule finds the route's counters.
+    // Only `requests_failing` has these labels, by which a Prometheus rule finds the route's counters.
     std::string listener{};
     std::string route{};
 

@@ -56,12 +56,12 @@ spec:
             summary: "Clients are giving up before the service responds. `outrider top` lists the paths."
 
         # Covers outages in which every replica stays ready: an expired certificate, a failed key store or a
-        # missing leader. The `endpoints` alert is excluded because slow-starting replicas and unused
+        # missing leader. The `endpoints_unusable` alert is excluded because slow-starting replicas and unused
         # upstreams raise it too. If requests do fail, OutriderRequestsFail fires.
         - alert: OutriderMostReplicasFail
           expr: |
             count by (namespace, job, id) (
-                outrider_alert{severity="critical", harm!="duplicates", kind!~"traffic failures|endpoints"})
+                outrider_alert{severity="critical", harm!="duplicates", kind!~"requests_failing|endpoints_unusable"})
               > on (namespace, job) group_left count by (namespace, job) (outrider_ready) / 2
           for: 5m
           labels: { severity: critical }

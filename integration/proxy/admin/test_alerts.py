@@ -92,9 +92,9 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
         assert "is hanging" in unserved["action"]
         assert not [one for one in alerts(sidecar) if "absent" in one["what"]]
         assert severities(sidecar).items() >= {
-            "traffic failures cut": "critical", "traffic failures grpc": "critical",
-            "traffic unserved hangs": "critical", "traffic failures limited": "warning",
-            "traffic failures (no route)": "warning"}.items()
+            "requests_failing cut": "critical", "requests_failing grpc": "critical",
+            "requests_rejected_or_abandoned hangs": "critical", "requests_failing limited": "warning",
+            "requests_failing (no route)": "warning"}.items()
         shown = routes(sidecar)
         assert (shown["absent"]["minute"]["failures"], shown["absent"]["minute"]["rejections"]) == (0, 3)
         assert shown["(no route)"]["newest_failures"][0]["path"] == "/typo"
@@ -123,7 +123,7 @@ def test_untrusted_client_headers_only_warn_but_a_real_loop_or_timeout_is_critic
                 sidecar.get("/" + name, method="POST", body=b"", fields=fields)
             clock.advance(6)
             assert severities(sidecar).items() >= {
-                (f"traffic failures {name}", severity) for name, (_, severity) in scenes.items()}
+                (f"requests_failing {name}", severity) for name, (_, severity) in scenes.items()}
 
 
 @pytest.mark.slow
@@ -162,9 +162,9 @@ def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():
 def test_a_certificate_is_critical_once_it_has_expired():
     old = ROOT.issue(DOMAIN + "/old", begins=-86400, lasts=3600)
     with TlsSidecar(route(respond={"status": 200}), old) as sidecar:
-        assert severities(sidecar) == {"expiry": "warning"}
+        assert severities(sidecar) == {"tls_certificate_expiring": "warning"}
         clock.advance(3610)
-        wait_until(lambda: severities(sidecar).get("certificates") == "critical")
+        wait_until(lambda: severities(sidecar).get("tls_certificate_unusable") == "critical")
 
 
 def test_a_dead_service_shows_although_nothing_asks_for_readiness():

@@ -80,10 +80,10 @@ def test_a_path_that_hangs_warns_before_and_after_its_clients_give_up(keep, upst
         client.reset()
     wait_until(lambda: not any(one["has_client"] for one in sidecar.json("/requests")["requests"]))
     assert warnings(sidecar) == expected
-    assert severities(sidecar)["traffic overdue"] == "critical"
+    assert severities(sidecar)["requests_overdue"] == "critical"
     clock.advance(60)
     assert warnings(sidecar) == []
-    assert "traffic overdue" not in severities(sidecar)
+    assert "requests_overdue" not in severities(sidecar)
 
 
 @pytest.mark.parametrize("key", [None, "k"], ids=["plain", "keyed"])
@@ -94,7 +94,7 @@ def test_a_quiet_service_that_hangs_is_critical_until_a_request_succeeds(keep, u
     assert warnings(sidecar) == []
 
     client.reset()
-    assert wait_until(lambda: severities(sidecar).get("traffic overdue")) == "critical"
+    assert wait_until(lambda: severities(sidecar).get("requests_overdue")) == "critical"
     assert "POST /pay: 1 request got no response in time" in top(sidecar)
 
     assert sidecar.get("/ok").status == 200

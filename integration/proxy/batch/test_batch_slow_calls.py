@@ -27,7 +27,7 @@ def batching(*scripts, **batch):
 
 
 def queue_alerts(sidecar):
-    return [one["what"] for one in sidecar.json("/overview")["alerts"] if one["id"] == "traffic queue all"]
+    return [one["what"] for one in sidecar.json("/overview")["alerts"] if one["id"] == "batch_queue_slow all"]
 
 
 def test_requests_overtake_a_slow_call():

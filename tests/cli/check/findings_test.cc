@@ -58,13 +58,15 @@ TEST_F(Findings, AHealthyWorkloadHasNone) {
 }
 
 TEST_F(Findings, DuplicateExecutionAlertIsAnImmediateFinding) {
-    for (const char* id : {"unmarked app", "early mark app", "keyless app", "unprotected app", "window keys",
-                           "damaged keys"}) {
+    for (const char* id : {"exactly_once_mark_missing app", "exactly_once_mark_early app",
+                           "webhook_executed_without_key app", "content_deduplication_ineffective app",
+                           "store_keys_evicted keys", "store_data_loss_suspected keys"}) {
         second().overview["alerts"][0] = {{"id", id}, {"failing", false}, {"action", "Act."}};
         EXPECT_EQ(found(), "alert ") << id;
         EXPECT_FALSE(check_workload(survey_).front().may_be_brief) << id;
     }
-    for (const char* id : {"unknown keys", "responses keys", "endpoints window", "risks keys"}) {
+    for (const char* id : {"key_outcomes_unknown keys", "store_responses_evicted keys",
+                           "endpoints_unusable window", "store_may_lose_keys keys"}) {
         second().overview["alerts"][0]["id"] = id;
         EXPECT_EQ(found(), "") << id;
     }

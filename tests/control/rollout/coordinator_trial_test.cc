@@ -82,7 +82,7 @@ class Rollout {
             report.process = name;
             report.checked = next_.id;
             report.requests_per_minute = members_[i].per_minute;
-            if (members_[i].has_alert) report.health.alerts.push_back({"endpoints app"});
+            if (members_[i].has_alert) report.health.alerts.push_back({"endpoints_unusable app"});
             report.counts.version = next_.id.number;
             report.counts.canary = listed(next_.canaries, name);
             report.counts.millis = static_cast<std::uint64_t>(elapsed() / kReportEvery) * 5000;

@@ -72,7 +72,7 @@ TEST_F(FleetModel, ASeenKeyWithoutARegistrationHasVanished) {
 TEST_F(FleetModel, AServiceWithoutAReadySidecarFailsUnlessAllDrain) {
     Report drains;
     drains.draining = true;
-    drains.health.alerts = {{.id = "ready", .failing = false, .what = "draining"}};
+    drains.health.alerts = {{.id = "sidecar_not_ready", .failing = false, .what = "draining"}};
     add("a/drains", drains, false);
     EXPECT_EQ(service().severity, Severity::kWell);
     set("seen/a/dead", "");
@@ -95,7 +95,7 @@ TEST_F(FleetModel, FindsTheProblemsOfASidecarThatReportsNoAlerts) {
     set("registry/a/old", R"({"ready":false})");
     set("reports/a/old", R"({"serves":2,"checked":3,"sha256":"x","why":["no store"]})");
     EXPECT_THAT(service().sidecars.at(0).problems,
-                ElementsAre(Field(&Health::Alert::id, "ready"),
+                ElementsAre(Field(&Health::Alert::id, "sidecar_not_ready"),
                             Field(&Health::Alert::what, HasSubstr("current version 3: no store"))));
 }
 

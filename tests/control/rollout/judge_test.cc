@@ -78,7 +78,7 @@ TEST(Judge, CommitsAFixThatBringsBackTheOrdinaryRejections) {
 TEST(Judge, CommitsAFixForAServiceThatGetsNoRequestsBecauseItIsNotReady) {
     const auto fix_that_fails = [](double share) {
         return trial([=](Sidecar& one) {
-            if (!one.tried) return one.alerts.push_back({"ready"});
+            if (!one.tried) return one.alerts.push_back({"sidecar_not_ready"});
             one.send(1, 20, 0.15, 404);
             one.send(2, 20, share);
         });
@@ -138,7 +138,8 @@ TEST(Judge, EndsASuspicionThatNoFurtherRequestClears) {
 }
 
 // `has` says whether a sidecar has the alert.
-Outcome with_alert(const std::function<bool(const Sidecar&)>& has, const std::string& id = "endpoints app") {
+Outcome with_alert(const std::function<bool(const Sidecar&)>& has,
+                   const std::string& id = "endpoints_unusable app") {
     const Pattern pattern = [&](Sidecar& one) {
         one.send(1, 20);
         if (has(one)) one.alerts.push_back({.id = id, .failing = true, .what = "no endpoint is usable"});
@@ -160,7 +161,8 @@ TEST(Judge, IgnoresOldBriefOrWidespreadAlerts) {
     EXPECT_TRUE(with_alert([](const Sidecar& one) {
                     return one.tried || (one.index == 1 && one.second > 6);
                 }).committed());
-    for (const char* const id : {"traffic failures pay", "own file", "overridden", "file"})
+    for (const char* const id : {"requests_failing pay", "local_config_protections_differ",
+                                 "local_config_overridden", "config_file_not_reloaded"})
         EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried; }, id).committed()) << id;
 }
 
@@ -168,8 +170,9 @@ TEST(Judge, AWarningAtTheOthersDoesNotExcuseAnAlertThatFailsRequests) {
     const auto with = [](bool canary_fails, int since) {
         return trial([=](Sidecar& one) {
             one.send(1, 20);
-            if (one.tried) one.alerts.push_back({"endpoints app", canary_fails});
-            if (one.index > 0 && one.second > since) one.alerts.push_back({"endpoints app", !canary_fails});
+            if (one.tried) one.alerts.push_back({"endpoints_unusable app", canary_fails});
+            if (one.index > 0 && one.second > since)
+                one.alerts.push_back({"endpoints_unusable app", !canary_fails});
         });
     };
     for (const int since : {-10, 0}) {

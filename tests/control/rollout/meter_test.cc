@@ -64,18 +64,19 @@ TEST(Meter, TheRateChangesOnlyWithTheVote) {
 TEST(Meter, AnAlertIsNewIfItBeganOrBeganToFailRequests) {
     Meter meter;
     meter.observe(kStart, {},
-                  {{.id = "endpoints a", .failing = false},
-                   {.id = "endpoints b", .failing = true},
-                   {"keyless route-9"}},
+                  {{.id = "endpoints_unusable a", .failing = false},
+                   {.id = "endpoints_unusable b", .failing = true},
+                   {"webhook_executed_without_key route-9"}},
                   {});
-    const Meter::Alerts later{{.id = "endpoints a", .failing = true},
-                              {.id = "endpoints b", .failing = false},
-                              {"keyless route-10"},
-                              {"ready"}};
+    const Meter::Alerts later{{.id = "endpoints_unusable a", .failing = true},
+                              {.id = "endpoints_unusable b", .failing = false},
+                              {"webhook_executed_without_key route-10"},
+                              {"sidecar_not_ready"}};
     meter.observe(kStart + 1s, {}, later, kCanary);
     meter.observe(kStart + 5s, {}, later, kCanary);
-    EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key(AlertId{.name = "endpoints a", .failing = true}),
-                                                       Key(AlertId{.name = "ready"})));
+    EXPECT_THAT(meter.counts().new_alerts,
+                ElementsAre(Key(AlertId{.name = "endpoints_unusable a", .failing = true}),
+                            Key(AlertId{.name = "sidecar_not_ready"})));
 }
 
 TEST(Meter, AReportMarksAFailingAlertWithAnExclamationMark) {
@@ -96,7 +97,7 @@ TEST(Meter, AReportMarksAFailingAlertWithAnExclamationMark) {
 TEST(Meter, AlertFromARolledBackCanaryPhaseDoesNotMaskTheNextOne) {
     for (const Duration pause : {Duration(2s), Duration(20s)}) {
         Meter meter;
-        const Meter::Alerts alerts{{.id = "endpoints app", .failing = true}};
+        const Meter::Alerts alerts{{.id = "endpoints_unusable app", .failing = true}};
         meter.observe(kStart, {}, alerts, kCanary);
         meter.observe(kStart + pause, {}, alerts, {});
         meter.observe(kStart + pause + 1s, {}, alerts,
@@ -109,7 +110,7 @@ TEST(Meter, AlertFromARolledBackCanaryPhaseDoesNotMaskTheNextOne) {
 
 TEST(Meter, AlertFixedByACanaryPhaseDoesNotMaskTheNextOne) {
     Meter meter;
-    const Meter::Alerts alerts{{.id = "endpoints app", .failing = true}};
+    const Meter::Alerts alerts{{.id = "endpoints_unusable app", .failing = true}};
     meter.observe(kStart, {}, alerts, {});
     meter.observe(kStart + 1s, {}, {}, kCanary);
     meter.observe(kStart + 2s, {}, {}, {});
@@ -121,7 +122,7 @@ TEST(Meter, AlertFixedByACanaryPhaseDoesNotMaskTheNextOne) {
 TEST(Meter, AWarningThatCameTwiceWithinTenMinutesIsNotNew) {
     const auto is_new = [](int times, Duration pause, bool failing) {
         Meter meter;
-        const Meter::Alerts alerts{{"endpoints app", failing}};
+        const Meter::Alerts alerts{{"endpoints_unusable app", failing}};
         Instant now = kStart;
         for (int i = 0; i < 2 * times; ++i)
             meter.observe(now += 1s, {}, i % 2 == 0 ? alerts : Meter::Alerts{}, {});

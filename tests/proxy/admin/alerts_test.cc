@@ -12,7 +12,7 @@ constexpr WallTime at(std::int64_t seconds) {
     return {seconds * 1'000'000};
 }
 Alert alert(const char* cluster, bool failing = false) {
-    return {.id = {"endpoints", cluster}, .severe = failing};
+    return {.id = {"endpoints_unusable", cluster}, .severe = failing};
 }
 
 TEST(AlertTable, AReceivedIdFindsItsRowWithAnyName) {
@@ -44,13 +44,13 @@ TEST(AlertHistory, SortsFailingAlertsFirstThenOldest) {
     history.update({alert("old")}, at(1));
     const auto shown = history.update({alert("new"), alert("old"), alert("failing", true)}, at(2));
     ASSERT_EQ(shown.size(), 3u);
-    EXPECT_EQ(shown[0].id.text, "endpoints failing");
-    EXPECT_EQ(shown[1].id.text, "endpoints old");
+    EXPECT_EQ(shown[0].id.text, "endpoints_unusable failing");
+    EXPECT_EQ(shown[1].id.text, "endpoints_unusable old");
 }
 
 TEST(AlertHistory, AlertShorterThanItsGracePeriodIsHidden) {
     AlertHistory history(at(0));
-    const Alert brief{.id = {"waiting", "app"}};
+    const Alert brief{.id = {"requests_waiting", "app"}};
     EXPECT_TRUE(history.update({brief}, at(10)).empty());
     EXPECT_EQ(history.well_since().unix_seconds(), 0);
     EXPECT_EQ(history.update({brief}, at(11)).size(), 1u);

@@ -214,7 +214,7 @@ TEST(TrafficAlerts, RefusalsNeitherHideNorInflateOtherFailures) {
     EXPECT_FALSE(wakes_somebody(routes));
     routes.push_back(minute("b", {{kCut, 1}}));
     EXPECT_TRUE(wakes_somebody(routes));
-    EXPECT_EQ(traffic_alerts(routes).front().id.text, "traffic failures b");
+    EXPECT_EQ(traffic_alerts(routes).front().id.text, "requests_failing b");
 }
 
 TEST(TrafficAlerts, AbandonedRequestsAreCriticalWhenTheyAreNineInTen) {
