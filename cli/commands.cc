@@ -194,7 +194,7 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
         return 2;
     }
     if (options.fence.all)
-        std::fprintf(stderr, "outrider: warning: %s: --fence /pay\n", config::kFenceAllWarning);
+        std::fprintf(stderr, "outrider: warning: %s: --exactly-once /pay\n", config::kFenceAllWarning);
     if (!print_only) warn_of_new_relative_store(options, directory);
     if (!print_only && options.command.empty()) {
         init_log();

@@ -96,8 +96,7 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
 
 // Advice for options that users often guess, where a spelling suggestion would not find the real option.
 constexpr cli::OptionAdvice kOptionAdvice[] = {
-    {"run", "--ttl --window --key-ttl --expire ",
-     "use --key-window to set how long idempotency keys are kept"},
+    {"run", "--ttl --window --key-ttl --expire ", "use --key-ttl to set how long idempotency keys are kept"},
     {"run", "--header --idempotency-header ", "use --key-header to name the header with the idempotency key"},
     {"run", "-p --port --host --bind ",
      "use --listen for the address that clients connect to, and --to for your service"},
@@ -106,17 +105,17 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "--path --route ",
      "--keys protects all paths; to configure individual routes, start from --print-config"},
     {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
-    {"inject", "--key-header --key-window --header --ttl ",
-     "set idempotency.header or idempotency.window in a file, and pass it with --config-file"},
-    {"run", "--retention --expiry --expiration ",
-     "use --key-window to set how long idempotency keys are kept"},
+    {"inject", "--key-header --key-ttl --header --ttl ",
+     "set idempotency.header or idempotency.ttl in a file, and pass it with --config-file"},
+    {"run", "--retention --expiry --expiration ", "use --key-ttl to set how long idempotency keys are kept"},
     {"run", "--idempotency --idempotent --dedup --database --dsn --storage --data --dir ",
      "use --keys for the directory or URL of the key store"},
     {"run", "--addr --address -l -b ",
      "use --listen for the address that clients connect to, and --to for your service"},
     {"run", "--app --app-port --proxy --proxy-pass --forward --origin --url --endpoint --cluster ",
      "use --to for the address of your service"},
-    {"run inject", "--exactly-once ", "use --fence with the paths whose handlers call outrider.mark()"},
+    {"run inject", "--exactly-once ",
+     "use --exactly-once with the paths whose handlers call outrider.mark()"},
     {"run", "--idempotency-key --key-name ", "use --key-header to name the header with the idempotency key"},
     {"run", "--name ", "use --service for the name of your service"},
     {"run", "--trust-proxy --trusted-proxies --trust-forwarded --forwarded --real-ip ",
@@ -127,7 +126,7 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "-d --daemon --detach --background ",
      "Outrider stays in the foreground; use a service manager such as systemd"},
     {"run", "-t --test --check --dry-run --validate ", "use `outrider validate FILE` to check a config file"},
-    {"run", "--watch --reload ", "use `outrider reload` or SIGHUP to reload the config file"},
+    {"run", "--canary-duration --reload ", "use `outrider reload` or SIGHUP to reload the config file"},
     {"run", "--require --require-key ",
      "write require = true in [route.idempotency] of a config file; start from --print-config"},
     {"run", "-v --verbose --debug ",
@@ -203,14 +202,14 @@ class CommandLine {
 CLI::Option* add_fence(CLI::App& command, outrider::config::FenceOption& fence) {
     const auto read = [&fence](const CLI::results_t& words) {
         const auto parsed = outrider::config::parse_fence_option(words);
-        if (!parsed) throw CLI::ValidationError("--fence", parsed.error().message);
+        if (!parsed) throw CLI::ValidationError("--exactly-once", parsed.error().message);
         fence = *parsed;
         return true;
     };
     // CLI11 passes the default only for an option that is given without a value.
     return command
         .add_option(
-            "--fence", CLI::callback_t(read),
+            "--exactly-once", CLI::callback_t(read),
             "Commit a POST or PATCH exactly once on these paths, such as /orders/{id}/pay; their handlers "
             "must call outrider.mark(). A PUT or DELETE with an idempotency key runs at most once")
         ->expected(0, -1)
@@ -240,7 +239,7 @@ void CommandLine::add_run() {
                     "Header that carries the idempotency key (default Idempotency-Key)")
         ->needs(keys)
         ->check(check_not_empty);
-    run->add_option("--key-window", shorthand_.key_window,
+    run->add_option("--key-ttl", shorthand_.key_window,
                     "How long idempotency keys are kept, such as 7d (default 24h)")
         ->needs(keys)
         ->check(check_not_empty);
@@ -267,8 +266,8 @@ void CommandLine::add_run() {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
         if (!file->empty() && !fence->empty()) {
             throw CLI::ValidationError(
-                "--fence requires --to; in a file, give the path a route with "
-                "idempotency = { store = \"NAME\", on_unknown = \"fence\" }");
+                "--exactly-once requires --to; in a file, give the path a route with "
+                "idempotency = { store = \"NAME\", on_unknown = \"exactly-once\" }");
         }
         if (const auto dashes = std::ranges::find(arguments_, "--"); dashes != arguments_.end()) {
             shorthand_.command.assign(dashes + 1, arguments_.end());
@@ -340,7 +339,7 @@ void CommandLine::add_inject() {
                      "Join the control plane in this namespace, for rollouts and gossip")
         ->check(check_with(cli::is_namespace_name, "the name of a namespace"));
     auto* config_map =
-        inject->add_option("--config", inject_options_.config, "Use sidecar.toml from this ConfigMap")
+        inject->add_option("--config-map", inject_options_.config, "Use sidecar.toml from this ConfigMap")
             ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
     inject->add_option("--config-file", config_path_, "Merge this TOML file into the sidecar's configuration")
         ->excludes(config_map)
@@ -485,7 +484,8 @@ void CommandLine::add_demo() {
                       ->check(CLI::IsMember(cli::demo_scene_names()));
     auto* exit_flag = demo->add_flag("--exit", demo_options_.exit_after_scenes,
                                      "Exit after the scenarios, with code 1 if one of them failed");
-    demo->add_flag("--skip-scenes", demo_options_.skip_scenes, "Skip the scenarios, and only start the fleet")
+    demo->add_flag("--skip-scenarios", demo_options_.skip_scenes,
+                   "Skip the scenarios, and only start the fleet")
         ->excludes(scene, exit_flag);
     demo->add_option("--port", demo_options_.port,
                      "The port of the fleet's first sidecar (default 8080, or any free port)");

@@ -38,7 +38,7 @@ Result<FenceOption> parse_fence_option(const std::vector<std::string>& words) {
         if (word == "true" || word == "false") {
             if (words.size() > 1)
                 return Error{
-                    "a bare --fence, true or false must be used alone; list only paths, such as /pay"};
+                    "a bare --exactly-once, true or false must be used alone; list only paths, such as /pay"};
             return FenceOption{.all = word == "true"};
         }
         if (const Result<void> valid = check_fenced_path(word); !valid) return valid.error();
@@ -51,11 +51,11 @@ std::string fenced_routes(const FenceOption& fence, std::string_view more_lines,
                           const std::vector<std::string>& key_settings) {
     std::string text;
     for (std::size_t i = 0; i < fence.paths.size(); ++i) {
-        text += "\n[[route]]\nname     = \"fence-" + std::to_string(i + 1) + "\"\n";
+        text += "\n[[route]]\nname     = \"exactly-once-" + std::to_string(i + 1) + "\"\n";
         text += "listener = \"inbound\"\ncluster  = \"app\"\n";
         text += "match    = { path = " + string_literal(fence.paths[i]) + " }\n";
         text += more_lines;
-        text += "idempotency = { store = \"keys\", on_unknown = \"fence\"";
+        text += "idempotency = { store = \"keys\", on_unknown = \"exactly-once\"";
         for (const std::string& setting : key_settings)
             text += ", " + setting;
         text += " }\n";

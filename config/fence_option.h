@@ -1,5 +1,5 @@
-// Parses the --fence option of `run` and `inject`, and the equivalent annotation. The option turns paths into
-// exactly-once routes; it is unrelated to a leader's fencing token.
+// Parses the --exactly-once option of `run` and `inject`, and the equivalent annotation. The option turns
+// paths into exactly-once routes; it is unrelated to a leader's fencing token.
 //
 // On an exactly-once route, a handler that does not call outrider.mark() can be executed twice. A path is
 // therefore never treated as a prefix, because that would also include the handlers below it.
@@ -13,7 +13,7 @@
 
 namespace outrider::config {
 
-// Says which paths get on_unknown = "fence". With `all`, `paths` is empty.
+// Says which paths get on_unknown = "exactly-once". With `all`, `paths` is empty.
 struct FenceOption {
     bool all = false;
     std::vector<std::string> paths{};  // as in match.path
@@ -23,15 +23,15 @@ struct FenceOption {
 };
 
 inline constexpr const char* kFenceAllWarning =
-    "--fence applies to every POST and PATCH: a login form without an idempotency key gets 400, and a "
+    "--exactly-once applies to every POST and PATCH: a login form without an idempotency key gets 400, and a "
     "handler without outrider.mark() can be executed twice. List only the paths whose handlers call "
     "outrider.mark()";
 
-// Accepts any number of paths, or "true" or "false" alone. A bare --fence arrives as "true".
+// Accepts any number of paths, or "true" or "false" alone. A bare --exactly-once arrives as "true".
 Result<FenceOption> parse_fence_option(const std::vector<std::string>& words);
 
 // Returns a [[route]] for each path, for the listener `inbound`, the cluster `app` and the store `keys`.
-// Each route also gets `more_lines`, and its idempotency table gets `key_settings`, such as `window = "7d"`.
+// Each route also gets `more_lines`, and its idempotency table gets `key_settings`, such as `ttl = "7d"`.
 std::string fenced_routes(const FenceOption& fence, std::string_view more_lines,
                           const std::vector<std::string>& key_settings = {});
 

@@ -162,8 +162,8 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     // Switching to mode = "content" keeps the keys that clients send, but not the keys of webhooks.
     if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "loses its stored idempotency keys, because its mode changes";
-    // Only the listed methods count, not the PUT and DELETE that on_unknown = "fence" adds, because an alert
-    // recommends changing "fence" to "reject".
+    // Only the listed methods count, not the PUT and DELETE that on_unknown = "exactly-once" adds, because an
+    // alert recommends changing "exactly-once" to "reject".
     if (contains(before.methods, method) && !contains(after.methods, method))
         return "loses the stored idempotency keys of one of its methods";
     if (after.key_window() < before.key_window())

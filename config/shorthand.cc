@@ -174,12 +174,12 @@ Result<std::vector<std::string>> key_settings_for(const Shorthand& options) {
     }
     if (!options.key_window.empty()) {
         const Result<Duration> window = parse_duration(options.key_window);
-        if (!window) return window.error().with_context("--key-window");
+        if (!window) return window.error().with_context("--key-ttl");
         if (*window < kKeyWindowRange.min || *window > kKeyWindowRange.max) {
-            return Error{"--key-window: must be between " + outrider::to_string(kKeyWindowRange.min) +
-                         " and " + outrider::to_string(kKeyWindowRange.max)};
+            return Error{"--key-ttl: must be between " + outrider::to_string(kKeyWindowRange.min) + " and " +
+                         outrider::to_string(kKeyWindowRange.max)};
         }
-        settings.push_back("window = " + string_literal(outrider::to_string(*window)));
+        settings.push_back("ttl = " + string_literal(outrider::to_string(*window)));
     }
     return settings;
 }
@@ -215,7 +215,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         for (const std::string& setting : *key_settings)
             text += setting + "\n";
     }
-    if (options.fence.all) text += "on_unknown = \"fence\"\n";
+    if (options.fence.all) text += "on_unknown = \"exactly-once\"\n";
 
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
@@ -240,7 +240,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     }
 
     if (options.fence.any() && !is_for_postgres(expand_environment(options.keys, env).text))
-        return Error{"--fence: --keys must be the URL of your service's own PostgreSQL database"};
+        return Error{"--exactly-once: --keys must be the URL of your service's own PostgreSQL database"};
 
     if (!options.service.empty()) {
         const Result<std::string> service = parse_node_name(options.service);

@@ -36,7 +36,7 @@ struct Shorthand {
     std::vector<std::string> command{};
     FenceOption fence{};
     std::string key_header{};  // idempotency.header
-    std::string key_window{};  // idempotency.window
+    std::string key_window{};  // idempotency.ttl
 };
 
 // Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are

@@ -39,7 +39,7 @@ listener = "in"
 match.path_prefix = "/api/short/"
 cluster = "app"
 timeout = "10s"
-idempotency = {{store = "keys", window = "10s"}}
+idempotency = {{store = "keys", ttl = "10s"}}
 
 [[route]]
 name = "day"

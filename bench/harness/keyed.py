@@ -54,7 +54,7 @@ class KeyedPeer(Peer):
             lines = variant.store.replace("{DIRECTORY}", self.directory)
             store = (
                 f"\n[store.bench]\n{lines.replace('{REDIS}', str(place.redis.port if place.redis else 0))}\n")
-        keyed = (f'\n[route.idempotency]\nstore = "bench"\nnamespace = "bench"\nwindow = "{window}"\n'
+        keyed = (f'\n[route.idempotency]\nstore = "bench"\nnamespace = "bench"\nttl = "{window}"\n'
                  f'on_unknown = "{variant.on_unknown}"\n' if store else "")
         port = free_port(taken)
         path = os.path.join(place.run, f"{slug}-{window}.toml")

@@ -145,7 +145,7 @@ def measure(session):
         "order, no keys": booking,
         "order, key in its transaction": {**booking, "path": "/bookings-with-own-keys"},
         "order, outrider exactly-once": {**contestants["outrider, postgres"], **booking,
-                                         "on_unknown": "fence"},
+                                         "on_unknown": "exactly-once"},
     }
     on_slow_disk = {f"{name}, flushes of 2 ms": options for name, options in bookings.items()}
     for delay, group in (0, contestants | bookings), (SLOW_FLUSH_MICROS, on_slow_disk):

@@ -279,10 +279,10 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutArguments>&
         "Percentage or number of sidecars to use as canaries (default 10%)");
     const auto take_watch = [arguments](const std::string& text) {
         const Result<Duration> time = parse_duration(text);
-        if (!time) throw CLI::ValidationError("--watch", time.error().message);
+        if (!time) throw CLI::ValidationError("--canary-duration", time.error().message);
         arguments->plan.watch = *time;
     };
-    apply.add_option_function<std::string>("--watch", take_watch,
+    apply.add_option_function<std::string>("--canary-duration", take_watch,
                                            "Duration of the canary phase (default 60s)");
     apply.add_flag_callback("--now", [arguments] { arguments->plan.trial = false; }, "Skip the canary phase");
     apply.add_flag("--dry-run", arguments->plan.dry_run,

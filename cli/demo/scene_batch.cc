@@ -61,7 +61,7 @@ void show_batch(Stage& stage) {
     const Ledger ledger = stage.start_ledger("ledger", {"--latency", "50ms"});
     const Variables address{{"APP", loopback(ledger.port)}};
     const std::string plain_config =
-        without_table(without_table(kBatchExample, "[route.batch]"), "[cluster.channel]");
+        without_table(without_table(kBatchExample, "[route.batch]"), "[cluster.pipelining]");
     const Sidecar plain =
         stage.start_sidecar({.name = "plain", .config = plain_config, .variables = address});
     const Sidecar sharing = stage.start_sidecar({.config = kBatchExample, .variables = address});

@@ -51,7 +51,8 @@ Tally sum_of(const std::vector<Tally>& tallies) {
 
 void roll_out_good_version(Stage& stage, Fleet& fleet) {
     say("Config version 1 changes a greeting. One of three sidecars, the canary, tries it first under load.");
-    const Process& command = fleet.roll_out("good", fleet_config_with_greeting(kNewGreeting), "--watch=8s");
+    const Process& command =
+        fleet.roll_out("good", fleet_config_with_greeting(kNewGreeting), "--canary-duration=8s");
     report("done", "{}", text_of_step(command, "done"));
     wait_for_good_version(stage, fleet);
     const Tally load = sum_of(fleet.tallies());
@@ -63,7 +64,7 @@ void roll_out_bad_version(Stage& stage, Fleet& fleet) {
     say("Config version 2 has a typo in a path: /acounts.");
     const std::string config =
         with_replacement(fleet_config_with_greeting(kNewGreeting), R"("/accounts")", R"("/acounts")");
-    const Process& command = fleet.roll_out("bad", config, "--watch=30s");
+    const Process& command = fleet.roll_out("bad", config, "--canary-duration=30s");
     report("undone", "{}", text_of_step(command, "undone"));
     wait_for_good_version(stage, fleet);
     const std::vector<Tally> tallies = fleet.tallies();

@@ -33,7 +33,7 @@ void print_what_to_try(const Fleet& fleet) {
     say(R"(  curl -i {}/transfers -H 'Idempotency-Key: order-1' {} -d '{{"from":3,"to":4,"amount":100}}')",
         url, kJsonField);
     say("Roll out a config version that changes {}/greeting:", url);
-    say("  {} --watch=8s",
+    say("  {} --canary-duration=8s",
         outrider_command(fleet.prepare_rollout("next", fleet_config_with_greeting("hello"))));
     say("Make one ledger fail 20% of its requests, and watch both UIs. Set it back to 0 to stop the "
         "failures:");

@@ -191,12 +191,12 @@ void find_origins(const Value& merged, const Value& change, Origins& origins) {
     for (const Value& element : change.elements)
         unmatched.emplace(table_name(element), &element);
     absent.at = {};
-    // The route copies that --fence makes come right before their original, and share its lines.
+    // The route copies that --exactly-once makes come right before their original, and share its lines.
     std::vector<const Value*> copies;
     for (const Value& element : merged.elements) {
         const auto [same, end] = unmatched.equal_range(table_name(element));
         copies.push_back(&element);
-        if (same == end && table_name(element).starts_with("fence-")) continue;
+        if (same == end && table_name(element).starts_with("exactly-once-")) continue;
         for (const Value* const copy : copies)
             find_origins(*copy, same != end ? *same->second : absent, origins);
         copies.clear();
@@ -226,7 +226,7 @@ Result<std::string> canonical_changes(std::string_view text, const std::string& 
     // A pod's annotations are limited to 256 KiB, and they contain the changes twice.
     constexpr std::size_t kChangesMax = std::size_t{100} << 10;
     if (text.size() > kChangesMax)
-        return Error{name + ": the file is larger than 100 KiB; use --config instead"};
+        return Error{name + ": the file is larger than 100 KiB; use --config-map instead"};
 
     config::Diagnostics diagnostics(name);
     const config::Value changes = config::parse_document(text, diagnostics);

@@ -36,8 +36,8 @@ struct SidecarFile {
 };
 
 // Both texts must be valid TOML. `application` is where the application listens. The exactly-once routes
-// (--fence) are created after the merge, so the changes also apply to them. Throws InjectRefusal if such a
-// route cannot be created for a path.
+// (--exactly-once) are created after the merge, so the changes also apply to them. Throws InjectRefusal if
+// such a route cannot be created for a path.
 SidecarFile with_changes(std::string_view file, std::string_view changes,
                          const std::vector<std::string>& fenced_paths, const config::HostPort& application);
 

@@ -158,15 +158,15 @@ void choose_fence(const Workload& workload, const InjectOptions& options, Inject
     if (annotation.empty()) {
         plan.fence = options.fence;
     } else if (options.fence.any() && options.fence != plan.fence) {
-        workload.warn(
-            fmt::format("the pod annotation `{}: \"{}\"` overrides --fence; to choose other exactly-once "
-                        "paths, change that annotation",
-                        kFenceAnnotation, annotation));
+        workload.warn(fmt::format(
+            "the pod annotation `{}: \"{}\"` overrides --exactly-once; to choose other exactly-once "
+            "paths, change that annotation",
+            kFenceAnnotation, annotation));
     }
     if (!plan.fence.any() || !plan.keys_secret.empty()) return;
     if (!plan.no_keys)
         throw InjectRefusal{
-            "--fence requires --keys-secret with the URL of your service's own PostgreSQL database"};
+            "--exactly-once requires --keys-secret with the URL of your service's own PostgreSQL database"};
     plan.fence = {};
 }
 
@@ -325,7 +325,7 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     return {};
 }
 
-// Returns a --fence path whose requests do not reach an exactly-once route in the loaded file, or "".
+// Returns a --exactly-once path whose requests do not reach an exactly-once route in the loaded file, or "".
 std::string unfenced_path(const InjectPlan& plan) {
     for (const std::string& path : plan.fence.paths) {
         const auto fences = [&path](const config::RouteSettings& route) {
@@ -374,11 +374,11 @@ void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool options
     const bool has_options = plan.standby || !plan.keys_secret.empty() || !plan.control.empty();
     const bool is_unfit = known ? !fulfils_options(plan) : options_changed && !plan.file.empty();
     if (has_options && is_unfit) {
-        throw InjectRefusal{
-            fmt::format("{} {}, and inject does not modify it. To use --control, --leader, --exec, --fence "
-                        "or --keys-secret, it needs these lines:\n{}",
-                        file_title(plan), known ? "is missing a setting" : known.error().message,
-                        lines_for_options(plan))};
+        throw InjectRefusal{fmt::format(
+            "{} {}, and inject does not modify it. To use --control, --leader, --exec, --exactly-once "
+            "or --keys-secret, it needs these lines:\n{}",
+            file_title(plan), known ? "is missing a setting" : known.error().message,
+            lines_for_options(plan))};
     }
     if (known) return;
     if (has_options && options_changed) {
@@ -402,8 +402,8 @@ void refuse_tls(const Workload& workload, const InjectPlan& plan) {
     if (!speaks_tls(workload, plan)) return;
     throw InjectRefusal{fmt::format(
         "port {} of your service appears to use TLS, but the sidecar would serve plain HTTP in its place. "
-        "Specify a plain HTTP port in the pod annotation {}: \"localhost:PORT\", use --config with a file "
-        "that configures TLS, or give the workload the label `outrider: none`",
+        "Specify a plain HTTP port in the pod annotation {}: \"localhost:PORT\", use --config-map with a "
+        "file that configures TLS, or give the workload the label `outrider: none`",
         plan.application_port(), kUpstreamAnnotation)};
 }
 
@@ -420,14 +420,14 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
     std::string why = loaded.error().message;
     if (plan.changes.empty())
         throw InjectRefusal{"the sidecar's config would be invalid (" + why +
-                            "); fix the manifest, or use --config"};
+                            "); fix the manifest, or use --config-map"};
     for (const char* key : {"idempotency", "leader_guard"}) {
         if (loaded.error().message.find(key) != std::string::npos)
             why +=
                 fmt::format(". A route that accepts writes inherits `{0}`, unless it has `{0} = false`", key);
     }
     if (!plan.fence.paths.empty() && loaded.error().message.find("on_unknown") != std::string::npos)
-        why += ". A --fence path inherits the settings of its route, so give that path its own route";
+        why += ". A --exactly-once path inherits the settings of its route, so give that path its own route";
     throw InjectRefusal{"with --config-file, the sidecar's config would be invalid: " + why};
 }
 
@@ -436,7 +436,7 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     require_choice_of_keys(workload, plan);
     write_and_load_file(workload, plan);
     if (const std::string path = unfenced_path(plan); plan.inbound && !path.empty()) {
-        throw InjectRefusal{"--fence " + path +
+        throw InjectRefusal{"--exactly-once " + path +
                             ": with --config-file, no route with idempotency keys forwards that path to your "
                             "service; give the path its own route"};
     }

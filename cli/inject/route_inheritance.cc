@@ -104,7 +104,7 @@ bool takes_keyed_methods(const Value& route, const Value& keys) {
 }
 
 // The user's changes to `app` apply only to the paths of that route. On other paths, the handlers might not
-// write the marks that `fence` needs.
+// write the marks that `exactly-once` needs.
 Value keys_to_inherit(const Value& route, const Value& app, const Value& written_app) {
     const Value& changed = get(app, kKeys);
     if (has(changed, "store") && covers_paths(app, route)) return changed;
@@ -118,7 +118,7 @@ std::string mode_of(const Value& keys) {
 }
 
 // A table that names its store is complete, and inherits nothing. A route with its own mode cannot use
-// inherited settings such as `fence`.
+// inherited settings such as `exactly-once`.
 void inherit_keys(Value& route, const Value& keys, const Value& app) {
     const bool needs_keys = has(route, kKeys) || (takes_writes(route) && takes_keyed_methods(route, keys));
     if (!needs_keys || !has(keys, "store") || has(get(route, kKeys), "store")) return;
@@ -173,7 +173,7 @@ OptOuts inherit(Value& merged, const Value& written, const config::HostPort& app
     return opt_outs;
 }
 
-// ---- The paths of --fence ----
+// ---- The paths of --exactly-once ----
 
 bool is_path_condition(const Member& condition) {
     return condition.key == "path" || condition.key == "path_prefix";
@@ -204,7 +204,7 @@ bool has_only_fenced_paths(const Value& route, const Words& patterns) {
 }
 
 void turn_fence_on(Value& route) {
-    set_string(set_default(route, kKeys, {}), "on_unknown", "fence");
+    set_string(set_default(route, kKeys, {}), "on_unknown", "exactly-once");
     // Remove upstream_deduplicates. It allows a request to be resent, but each claim may be sent only once.
     std::erase_if(route.members, [](const Member& one) { return one.key == kDeduplicates; });
 }
@@ -212,10 +212,10 @@ void turn_fence_on(Value& route) {
 Value fenced_copy(Value route, const std::string& path, std::size_t number) {
     // The copy matches the full path, so its rewrite.prefix would replace the whole path.
     if (has(get(route, "rewrite"), "prefix")) {
-        throw InjectRefusal{"--fence " + path +
+        throw InjectRefusal{"--exactly-once " + path +
                             ": its route in --config-file has rewrite.prefix; give the path its own route"};
     }
-    set_string(route, "name", "fence-" + std::to_string(number));
+    set_string(route, "name", "exactly-once-" + std::to_string(number));
     Value& match = set_default(route, "match", {});
     std::erase_if(match.members, is_path_condition);
     set_string(match, "path", path);

@@ -131,7 +131,7 @@ std::string forwarding_line(const Workload& workload) {
 }
 
 std::string idempotency_table(const InjectPlan& plan) {
-    return plan.fence.all ? R"({ store = "keys", on_unknown = "fence" })" : R"({ store = "keys" })";
+    return plan.fence.all ? R"({ store = "keys", on_unknown = "exactly-once" })" : R"({ store = "keys" })";
 }
 
 std::string shared_store_table() {

@@ -41,13 +41,13 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
                       "; if you rename that Service, do so before you run inject");
     }
     if (plan.fence.all && !plan.own_file) {
-        workload.warn(fmt::format("{}: --fence /pay, or the pod annotation `{}: /pay`",
+        workload.warn(fmt::format("{}: --exactly-once /pay, or the pod annotation `{}: /pay`",
                                   config::kFenceAllWarning, kFenceAnnotation));
     }
     if (plan.fence.any() && plan.changes.empty())
         workload.note(
-            "with --fence, the key store must be your service's PostgreSQL database, and each POST and PATCH "
-            "on an exactly-once route needs an idempotency key and a call to outrider.mark()");
+            "with --exactly-once, the key store must be your service's PostgreSQL database, and each POST "
+            "and PATCH on an exactly-once route needs an idempotency key and a call to outrider.mark()");
     const std::string pods = several_pods(workload);
     if (pods.empty() || !plan.settings) return;
     for (const config::StoreSettings& store : plan.settings->stores) {
@@ -94,7 +94,7 @@ void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& pla
         };
         if (plan.fence.all && general.on_unknown == config::OnUnknown::kFence &&
             route.idempotency->on_unknown != general.on_unknown)
-            lacks("fence");
+            lacks("exactly-once");
         const auto in_scope = [&](const config::Selector& one) {
             return contains(route.idempotency->scope, one);
         };
@@ -131,8 +131,9 @@ void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
                             route->name, plan.lease));
         }
         if (route->idempotency && route->idempotency->on_unknown == config::OnUnknown::kFence)
-            workload.note("route " + route->name +
-                          " uses `fence`, so its key store must be your service's PostgreSQL database");
+            workload.note(
+                "route " + route->name +
+                " uses `exactly-once`, so its key store must be your service's PostgreSQL database");
     }
     for (const config::RouteSettings& route : plan.settings->routes) {
         if (route.clusters.empty() || reachable.contains(&route)) continue;

@@ -149,7 +149,7 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     if (settings.require)
         refuse("require", "this mode identifies a request without an idempotency key by its content");
     if (settings.on_unknown == OnUnknown::kFence)
-        refuse("on_unknown", "\"fence\" requires an idempotency key from the client");
+        refuse("on_unknown", "\"exactly-once\" requires an idempotency key from the client");
     if (!settings.key_is_standard_header())
         refuse("key", "an idempotency key from the client must be in a single header");
     if (!contains(settings.methods, "POST"))
@@ -161,7 +161,7 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
             "cookies",
             "SESSION_COOKIE is a placeholder; replace it with the name of your service's session cookie");
 
-    if (!table.has("window")) settings.window = 10s;
+    if (!table.has("ttl")) settings.window = 10s;
     // A browser does not retry after a 409, so a duplicate waits for the longest time that
     // this setting allows.
     if (!table.has("wait_timeout")) settings.wait_timeout = 5min;
@@ -256,7 +256,7 @@ void apply_fence_rules(TableReader& table, RouteSettings& settings) {
     if (keys.on_unknown != OnUnknown::kFence) return;
 
     const auto refuse = [&table](const std::string& other, const char* why) {
-        table.error("on_unknown", "\"fence\" cannot be used with " + other + ": " + why);
+        table.error("on_unknown", "\"exactly-once\" cannot be used with " + other + ": " + why);
     };
     if (table.has("require") && table.has_valid("require") && !keys.require)
         refuse("require = false", "a request without an idempotency key has no claim for outrider.mark()");

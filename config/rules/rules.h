@@ -40,7 +40,7 @@ void apply_policy_rules(TableReader& route, RouteSettings& settings);
 // Applies the rules within [route.idempotency], and sets the defaults that depend on its mode.
 void apply_idempotency_rules(TableReader& table, IdempotencySettings& settings);
 
-// Refuses the settings of a route that contradict on_unknown = "fence". The route must have
+// Refuses the settings of a route that contradict on_unknown = "exactly-once". The route must have
 // [route.idempotency], and `table` is the reader of that table.
 void apply_fence_rules(TableReader& table, RouteSettings& settings);
 

@@ -100,7 +100,7 @@ void check_members(const Settings& settings, Diagnostics& diagnostics) {
             diagnostics.error(path + ".discover", "needs [gossip]");
         if (!cluster.health || cluster.health->prober == Prober::kAll) continue;
         if (!settings.gossip || settings.node.service.empty())
-            diagnostics.error(path + ".health.prober", "'emergent-leader' needs [gossip] and [node] service");
+            diagnostics.error(path + ".health.prober", "'shared' needs [gossip] and [node] service");
     }
 
     if (settings.gossip && !is_unicast_address(settings.node.address)) {

@@ -60,7 +60,7 @@ void check_fence(const IdempotencySettings& keys, const StoreSettings& store, co
     if (keys.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
     diagnostics.error(
         key,
-        "\"fence\" requires " + path_of(store) +
+        "\"exactly-once\" requires " + path_of(store) +
             " to have kind = \"postgres\": your service marks the idempotency key in its own transaction");
 }
 
@@ -150,11 +150,10 @@ class RouteWarnings {
         }
         const Duration lifetime_min = route_.timeout_or_default() + kLateResponseTime;
         if (keys.key_window() < lifetime_min) {
-            warning("idempotency.window", "idempotency keys are kept for " +
-                                              outrider::to_string(lifetime_min) + " instead of " +
-                                              outrider::to_string(keys.key_window()) +
-                                              ", because a key lives for at least the route's timeout (" +
-                                              timeout + " plus " + outrider::to_string(kLateResponseTime));
+            warning("idempotency.ttl", "idempotency keys are kept for " + outrider::to_string(lifetime_min) +
+                                           " instead of " + outrider::to_string(keys.key_window()) +
+                                           ", because a key lives for at least the route's timeout (" +
+                                           timeout + " plus " + outrider::to_string(kLateResponseTime));
         }
     }
 

@@ -6,7 +6,7 @@ namespace {
 constexpr Choice<HealthKind> kHealthKinds[] = {
     {"http", HealthKind::kHttp}, {"tcp", HealthKind::kTcp}, {"grpc", HealthKind::kGrpc}};
 
-constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll}, {"emergent-leader", Prober::kEmergentLeader}};
+constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll}, {"shared", Prober::kEmergentLeader}};
 
 constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::kPooled},
                                                  {"pipelined", ChannelMode::kPipelined}};
@@ -81,7 +81,7 @@ void describe(FieldVisitor& v, HealthSettings& s) {
                     "needs only one success."});
     v.field("prober", s.prober, kProbers,
             {.doc = "Which sidecars run the checks. With `all`, each sidecar runs its own. With "
-                    "`emergent-leader`, [one sidecar checks on behalf of its whole "
+                    "`shared`, [one sidecar checks on behalf of its whole "
                     "service](../explanations/gossip.md#shared-health-checks), which requires `[gossip]` and "
                     "`node.service`."});
 }
@@ -251,9 +251,10 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
     v.table("limits", s.limits,
             {.doc = "The [circuit breaker limits](config-cluster.md#circuit-breaker-limits-limits) on the "
                     "cluster's load."});
-    v.table("channel", s.channel,
-            {.doc = "Configures [pipelining](config-cluster.md#pipelining-channel), in which requests share "
-                    "connections to an endpoint."});
+    v.table(
+        "channel", s.channel,
+        {.doc = "Configures [pipelining](config-cluster.md#pipelining-pipelining), in which requests share "
+                "connections to an endpoint."});
 }
 
 }  // namespace outrider::config

@@ -67,8 +67,8 @@ void describe(FieldVisitor& v, LimitSettings& s);
 
 enum class ChannelMode : std::uint8_t { kPooled, kPipelined };
 
-// Holds [cluster.channel], which turns on HTTP/1.1 pipelining. The numbers apply to each pair of a worker and
-// an endpoint.
+// Holds [cluster.pipelining], which turns on HTTP/1.1 pipelining. The numbers apply to each pair of a worker
+// and an endpoint.
 struct ChannelSettings {
     ChannelMode mode = ChannelMode::kPooled;
     std::uint32_t connections = 2;

@@ -12,8 +12,9 @@ constexpr Choice<InFlightPolicy> kInFlights[] = {{"wait", InFlightPolicy::kWait}
 constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreError::kReject},
                                                    {"forward", OnStoreError::kForward}};
 
-constexpr Choice<OnUnknown> kOnUnknowns[] = {
-    {"reject", OnUnknown::kReject}, {"reexecute", OnUnknown::kReexecute}, {"fence", OnUnknown::kFence}};
+constexpr Choice<OnUnknown> kOnUnknowns[] = {{"reject", OnUnknown::kReject},
+                                             {"reexecute", OnUnknown::kReexecute},
+                                             {"exactly-once", OnUnknown::kFence}};
 
 constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemory},
                                              {"log", StoreKind::kLog},
@@ -93,7 +94,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
              "duplicates](../explanations/request-comparison.md), such as a client's attempt counter. Your "
              "service still receives them. Credentials, `Host` and `Content-Type` cannot be ignored."});
     v.field(
-        "window", s.window, kKeyWindowRange,
+        "ttl", s.window, kKeyWindowRange,
         {.doc =
              "The TTL of an idempotency key: how long after the first request it expires. Set it longer than "
              "any client keeps retrying, because a later retry is executed again. Memory and disk use grow "
@@ -144,8 +145,8 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
         {.shown = !s.webhook(),
          .doc = "What happens to a retry when the outcome of the original request is unknown, for example "
                 "after a crash or a broken connection. `reject` returns 409. `reexecute` executes the "
-                "request, **possibly for the second time**. `fence` executes it only if the original did not "
-                "commit. See [Unknown outcomes](config-idempotency.md#unknown-outcomes)."});
+                "request, **possibly for the second time**. `exactly-once` executes it only if the original "
+                "did not commit. See [Unknown outcomes](config-idempotency.md#unknown-outcomes)."});
     v.list(
         "not_executed", s.not_executed, parse_not_executed, {0, 256},
         {.values = "entries: statuses from 300 to 599, `\"NNN+retry-after\"`, `\"4xx\"`, `\"5xx\"`, gRPC "

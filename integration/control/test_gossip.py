@@ -236,7 +236,7 @@ def test_another_service_at_a_dead_members_address_gets_no_requests(start):
 def test_a_check_result_counts_only_for_the_same_check(start):
     with app(script=lambda exchange: exchange.reply(200 if exchange.request.target == b"/well" else 404,
                                                     body=b"")) as upstream:
-        health = {"path": "/well", "interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"}
+        health = {"path": "/well", "interval": "200ms", "timeout": "200ms", "prober": "shared"}
         _, b = group(start, "ab", more=cluster("app", upstream.port, health=health))
         clock.sleep(0.5)  # let the health check results arrive
         assert b.reload(b.body.replace("/well", "/typo"))[0] == 200
@@ -306,7 +306,7 @@ def test_gossip_begins_with_a_start_and_needs_its_port(start):
 @pytest.mark.slow
 def test_a_random_mix_ends_in_agreement(start, rng):
     """Set OUTRIDER_GOSSIP_STEPS=2000 for a long run."""
-    health = {"kind": "tcp", "interval": "100ms", "timeout": "100ms", "prober": "emergent-leader"}
+    health = {"kind": "tcp", "interval": "100ms", "timeout": "100ms", "prober": "shared"}
     checked = cluster("checked", discover="gossip:ledger", health=health)
     members = group(start, "abcd", more=checked)
     for _ in range(int(os.environ.get("OUTRIDER_GOSSIP_STEPS", 20))):

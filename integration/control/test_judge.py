@@ -53,7 +53,7 @@ def test_leader_is_canary_for_a_version_that_breaks_a_guarded_route(service):
     leader, followers = start_group(service, port)
     with service.traffic(followers, paths=["/pay"]) as statuses:
         wait_until(lambda: statuses[200] >= 40, DEADLINE, "some requests", POLL_INTERVAL)
-        service.apply(guarded(port, rewrite={"prefix": "/v2"}), "--watch", "4s").ends(
+        service.apply(guarded(port, rewrite={"prefix": "/v2"}), "--canary-duration", "4s").ends(
             1, f"the leader {leader.member} is a canary: all its writes use the new version",
             "the guarded route all fails")
     service.all_say("app")
@@ -65,7 +65,7 @@ def test_harmless_version_commits_although_the_leader_rejects_a_fifth_of_request
     with service.traffic([leader], paths=["/pay"] * 4 + ["/rare"]) as statuses, \
          service.traffic(followers, paths=["/open"]):
         wait_until(lambda: statuses[402] >= 8, DEADLINE, "some requests", POLL_INTERVAL)
-        output = service.apply(guarded(port, timeout="20s"), "--watch", "4s").ends(
+        output = service.apply(guarded(port, timeout="20s"), "--canary-duration", "4s").ends(
             0, f"{leader.member}: version 1", "guarded requests fail; before the canary phase")
     assert "untested" not in output
 
@@ -88,7 +88,7 @@ def test_a_redirect_that_ends_is_committed(service):
     service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
         service.apply(route("moved", match=RARE, redirect={"path": "/"}) + says("one"),
-                      "--watch", "14s").ends(0)
+                      "--canary-duration", "14s").ends(0)
 
 
 def test_a_fix_reaches_a_service_without_a_ready_sidecar(service):
@@ -99,13 +99,13 @@ def test_a_fix_reaches_a_service_without_a_ready_sidecar(service):
     wait_until(lambda: len(service.keys("registry")) == 2, DEADLINE, "the registrations", POLL_INTERVAL)
     assert [one.page("/ready")[0] for one in service.sidecars] == [503, 503]
     with service.traffic(paths=["/"] * 4 + ["/rare"]):
-        service.apply(to(port), "--watch", "14s").ends(0, "elsewhere 100.0%")
+        service.apply(to(port), "--canary-duration", "14s").ends(0, "elsewhere 100.0%")
     service.all_say("app")
 
 
 def test_busy_sidecar_is_the_canary_and_an_idle_canary_phase_ends(service):
     sidecars = service.start(size=4)
-    service.apply(says("one"), "--watch", "1s").ends(1, "too few requests")
+    service.apply(says("one"), "--canary-duration", "1s").ends(1, "too few requests")
     with service.traffic(sidecars[3:]) as statuses:
         wait_until(lambda: statuses[200] >= 20, DEADLINE, "some requests", POLL_INTERVAL)
-        service.apply(says("two"), "--watch", "4s").ends(0, "ledger-3: version 2")
+        service.apply(says("two"), "--canary-duration", "4s").ends(0, "ledger-3: version 2")

@@ -233,7 +233,7 @@ def test_canary_analysis_rolls_back_a_broken_version_and_waits_for_requests(serv
     with service.traffic():
         service.apply(says("one", match={"path": "/typo"})).ends(1, "404 from Outrider: no route matched")
     service.all_say("own")
-    command = service.apply(says("two"), "--watch", "8s")
+    command = service.apply(says("two"), "--canary-duration", "8s")
     wait_until(lambda: "waiting for more" in command.log(), DEADLINE, "the wait", POLL_INTERVAL)
     with service.traffic() as statuses:
         command.ends(0, "0.0% of", f"{service.size} sidecars serve version 2")
@@ -266,7 +266,7 @@ def test_typo_in_an_infrequent_health_check_fails_the_canary_phase(service):
     app = service.new("app", pages, service="app").start()
     service.start(checking("/healthz"))
     with service.traffic():
-        service.apply(checking("/typo"), "--watch", "4s").ends(1, "undone")
+        service.apply(checking("/typo"), "--canary-duration", "4s").ends(1, "undone")
     service.all_say("app")
 
 
@@ -278,7 +278,7 @@ def test_apply_names_the_changed_routes_that_got_no_request(service):
 
     service.start(routes("own"))
     with service.traffic():
-        service.apply(routes("new"), "--watch", "4s").ends(0, "so check them yourself: refund\n")
+        service.apply(routes("new"), "--canary-duration", "4s").ends(0, "so check them yourself: refund\n")
 
 
 def test_versions_come_and_go_without_a_lost_request(service):
@@ -527,7 +527,7 @@ def test_wrong_usage_ends_with_2():
     for words in (["status"], ["apply", "/no/file", "--service", "a"],
                   ["status", "--service", "a/b"], ["undo", "--service", "a", "--to", "x"],
                   ["apply", __file__, "--service", "a", "--canary", "0%"],
-                  ["apply", __file__, "--service", "a", "--watch", "5"]):
+                  ["apply", __file__, "--service", "a", "--canary-duration", "5"]):
         assert run("ctl", "rollout", *words).returncode == 2, words
 
 

@@ -46,7 +46,7 @@ def test_discovery_with_a_shared_prober():
         return {state for member in members for state in member.endpoints("app").values()}
 
     with BusyLedger() as ledger, running() as start:
-        checked = cluster("app", ledger.port, health={**DEFAULT_CHECK, "prober": "emergent-leader"})
+        checked = cluster("app", ledger.port, health={**DEFAULT_CHECK, "prober": "shared"})
         members = [start(Member("a", more=checked))]
         members.append(start(Member("b", members, more=checked)))
         agree(members)

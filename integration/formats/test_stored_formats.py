@@ -51,7 +51,7 @@ def order(sidecar, user, body=b"item=1"):
 
 
 def shop_body(port):
-    content_mode = {"mode": "content", "cookies": ["session"], "window": "1d"}
+    content_mode = {"mode": "content", "cookies": ["session"], "ttl": "1d"}
     return keyed_route("orders", content_mode, match={"path": "/order"}) + keyed_body(port)
 
 

@@ -44,7 +44,7 @@ def findings(tmp_path):
 
 def test_missing_marks_are_a_finding_and_risks_are_not(findings):
     with Postgres(fsync="off") as server, \
-            sidecar_on(server.url(), idempotency={"on_unknown": "fence"}) as sidecar:
+            sidecar_on(server.url(), idempotency={"on_unknown": "exactly-once"}) as sidecar:
         assert findings(sidecar) == {}
         post(sidecar, "forgotten")
         wait_until(lambda: b"exactly_once_mark_missing all" in sidecar.admin("/overview").body, interval=0.1)

@@ -68,10 +68,10 @@ def test_the_three_lines_for_inject_apply_to_exactly_once_paths_too(tmp_path):
     (lines,) = re.findall(r"(?m)^    \[\[route]]\n.*\n.*\n", CLIENT_PAGE)
     (tmp_path / "keys.toml").write_text(lines)
     result = run("inject", "-f", DOCS.parent / "integration/kubernetes/deployment.yaml", "--keys-secret",
-                 "shop-keys", "--fence", "/pay", "--config-file", tmp_path / "keys.toml")
+                 "shop-keys", "--exactly-once", "/pay", "--config-file", tmp_path / "keys.toml")
     assert result.returncode == 0, result.stderr
     (pod,) = [one["spec"]["template"] for one in yaml.safe_load_all(result.stdout)
               if one["kind"] == "Deployment"]
     routes = tomllib.loads(pod["metadata"]["annotations"]["outrider/config"])["route"]
-    assert [(one["idempotency"]["header"], one["idempotency"]["window"]) for one in routes] == [
+    assert [(one["idempotency"]["header"], one["idempotency"]["ttl"]) for one in routes] == [
         ("X-Idempotency-Key", "7d")] * 2

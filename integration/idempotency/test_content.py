@@ -18,7 +18,7 @@ from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, closes, echo
 from harness.wire import RawClient
 
 WINDOW = 100
-CONTENT = {"mode": "content", "cookies": ["session"], "window": f"{WINDOW}s"}
+CONTENT = {"mode": "content", "cookies": ["session"], "ttl": f"{WINDOW}s"}
 PAY = {"path": "/pay"}
 ORDERS = status(303, b"", [(b"Location", b"/orders/1"), (b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2")])
 NEW_SESSION = status(303, b"", [(b"Set-Cookie", b"session=mine; HttpOnly")])
@@ -451,7 +451,7 @@ def test_after_kill_9_a_response_is_replayed_and_a_lost_attempt_holds_its_key_un
 def test_a_duplicate_through_a_follower_is_the_same_request():
     group = Group(hold="20s")
     keyed = ("[route.match]\npath = '/pay'\n[route.idempotency]\nstore = 'keys'\nnamespace = 'shop'\n"
-             "mode = 'content'\ncookies = ['session']\nwindow = '1h'\n[[cluster]]")
+             "mode = 'content'\ncookies = ['session']\nttl = '1h'\n[[cluster]]")
     with StoreKind("redis") as store:
         for sidecar in group.sidecars:
             sidecar.body = sidecar.body.replace("[[cluster]]", keyed) + store.table()

@@ -87,7 +87,7 @@ def test_content_mode_executes_a_duplicate_whose_stored_response_cannot_be_read(
         return post(sidecar, fields=[("Cookie", "session=ann")])
 
     with StoreKind("memory") as store, endpoints(echo) as (app,):
-        body = keyed_body(app.port, {"mode": "content", "cookies": ["session"], "window": "1h"},
+        body = keyed_body(app.port, {"mode": "content", "cookies": ["session"], "ttl": "1h"},
                           match={"path": "/pay"})
         with sidecar_with(store, body) as sidecar:
             responses = [order_with(key) for key in (OLD, OLD, NEW)]

@@ -1,4 +1,4 @@
-"""Tests exactly-once routes (on_unknown = "fence") with a real PostgreSQL, in front of scripted
+"""Tests exactly-once routes (on_unknown = "exactly-once") with a real PostgreSQL, in front of scripted
 services and the examples in docs/reference/marks.md."""
 import contextlib
 import json
@@ -26,7 +26,7 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/marks.md"
-FENCE = {"store": "db", "on_unknown": "fence"}
+FENCE = {"store": "db", "on_unknown": "exactly-once"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'
 RECEIPT = '{"paid": "5 €"}'
@@ -209,7 +209,7 @@ def test_an_early_mark_raises_an_alert_and_only_a_2xx_makes_its_key_done(postgre
 
 
 @pytest.mark.needs("curl")
-@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE], ids=["plain", "reject", "fence"])
+@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE], ids=["plain", "reject", "exactly-once"])
 def test_no_upstream_gets_a_clients_claim(postgres, serve, idempotency):
     fenced = idempotency is FENCE
     with ScriptedUpstream(books(postgres, status(201)) if fenced else status(201)) as upstream:
@@ -346,7 +346,7 @@ def test_the_mark_of_a_grpc_call_stores_no_response(postgres, serve):
 
 
 def fenced_sidecar(postgres, script):
-    return sidecar_on(postgres.url(), script, {"on_unknown": "fence"})
+    return sidecar_on(postgres.url(), script, {"on_unknown": "exactly-once"})
 
 
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])

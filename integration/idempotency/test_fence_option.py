@@ -1,4 +1,4 @@
-"""`outrider run --fence`, with a real PostgreSQL."""
+"""`outrider run --exactly-once`, with a real PostgreSQL."""
 import contextlib
 import re
 import tomllib
@@ -30,25 +30,25 @@ def print_config(*options):
 
 
 @pytest.mark.parametrize("options, expected", [
-    ("", []), ("--fence=false", []), ("--fence", ["all"]), ("--fence=true", ["all"]),
-    ("--fence=/a", ["/a"]), ("--fence /a /b", ["/a", "/b"]), ("--fence /a --fence /b", ["/a", "/b"])])
+    ("", []), ("--exactly-once=false", []), ("--exactly-once", ["all"]), ("--exactly-once=true", ["all"]),
+    ("--exactly-once=/a", ["/a"]), ("--exactly-once /a /b", ["/a", "/b"]), ("--exactly-once /a --exactly-once /b", ["/a", "/b"])])
 def test_the_option_takes_paths_and_warns_without_one(options, expected):
     result = print_config(*options.split())
     fenced = [one for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]
     assert [one["match"]["path"] if "match" in one else "all" for one in fenced] == expected
-    assert ("warning: --fence applies to every POST and PATCH" in result.stderr) == (expected == ["all"])
+    assert ("warning: --exactly-once applies to every POST and PATCH" in result.stderr) == (expected == ["all"])
 
 
-@pytest.mark.parametrize("values", [[""], ["pay"], ["/pay", "--fence"]], ids=str)
+@pytest.mark.parametrize("values", [[""], ["pay"], ["/pay", "--exactly-once"]], ids=str)
 def test_a_wrong_path_never_means_all_paths(values):
-    result = print_config("--fence", *values)
+    result = print_config("--exactly-once", *values)
     assert (result.returncode, result.stdout) == (2, "")
-    assert "--fence: " in result.stderr
+    assert "--exactly-once: " in result.stderr
 
 
 def test_paths_next_to_an_exactly_once_path_stay_at_most_once(postgres):
     with (ScriptedUpstream() as app,
-          FencedSidecar(app, postgres, ["--fence", "/pay", "/orders/{id}/refund"]) as sidecar):
+          FencedSidecar(app, postgres, ["--exactly-once", "/pay", "/orders/{id}/refund"]) as sidecar):
         for path in "/pay", "/pay?now", "/Pay/", "/orders/7/refund":
             problem_of(post(sidecar, None, path), 400, "missing")
         for path in "/login", "/pay/later", "/payments", "/pay.json", "/orders/7":
@@ -68,7 +68,7 @@ def test_key_is_found_at_each_step_of_switching_to_exactly_once(postgres):
 
     key, responses = fresh_key(), []
     with ScriptedUpstream(book) as app:
-        for options in ["--fence"], [], ["--fence", "/pay"]:
+        for options in ["--exactly-once"], [], ["--exactly-once", "/pay"]:
             with FencedSidecar(app, postgres, options) as sidecar:
                 responses.append(post(sidecar, key))
     for later in responses[1:]:
@@ -116,5 +116,5 @@ def test_a_key_that_names_the_resource_blocks_no_update(postgres):
 
 
 def test_option_combined_with_a_config_file_names_the_setting():
-    result = run("run", "-c", "shop.toml", "--fence", "/pay")
-    assert result.returncode == 2 and 'on_unknown = "fence"' in result.stderr
+    result = run("run", "-c", "shop.toml", "--exactly-once", "/pay")
+    assert result.returncode == 2 and 'on_unknown = "exactly-once"' in result.stderr

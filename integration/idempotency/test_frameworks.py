@@ -131,7 +131,7 @@ def test_a_format_of_rails_needs_its_own_entry(postgres):
     with FrameworkShop("rails", postgres) as rails:
         with FencedSidecar(rails, postgres) as sidecar:
             assert post(sidecar, None, "/pay.json", order("book"), fields=JSON).status == 201
-        with FencedSidecar(rails, postgres, ["--fence", "/pay", "/pay.json"]) as sidecar:
+        with FencedSidecar(rails, postgres, ["--exactly-once", "/pay", "/pay.json"]) as sidecar:
             problem_of(post(sidecar, None, "/pay.json", order("book"), fields=JSON), 400, "missing")
 
 
@@ -162,7 +162,7 @@ def test_sample_app_without_its_mark_fails_the_audit(postgres):
 def test_demo_duplicates_payments_only_without_outrider(report):
     output = subprocess.check_output([SOURCE / "scripts/lib/demo-crash"], text=True)
     report.append(output)
-    assert re.search(r"^nothing +\d+ +[1-9].*\noutrider run --fence /pay +\d+ +0 +0 +0$", output, re.M)
+    assert re.search(r"^nothing +\d+ +[1-9].*\noutrider run --exactly-once /pay +\d+ +0 +0 +0$", output, re.M)
 
 
 # Each program runs a migration of two steps: the guide's STEP, and the SQL in the variable NEXT.

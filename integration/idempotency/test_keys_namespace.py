@@ -104,7 +104,7 @@ def test_a_reload_that_would_lose_live_keys_is_refused(kind):
 def test_a_reload_may_change_the_namespace_while_no_key_is_live(kind):
     with StoreKind(kind, movable_clock=True) as store, endpoints(echo) as (app,), \
             serving(app, store) as sidecar:
-        assert sidecar.reload(keyed(namespace="a", window="10m") + rest(app, store), allow="")[0] == 200
+        assert sidecar.reload(keyed(namespace="a", ttl="10m") + rest(app, store), allow="")[0] == 200
         assert post(sidecar, fresh_key()).status == 200
         assert sidecar.reload(keyed(namespace="b") + rest(app, store), allow="")[0] == 422
         store.pass_time(601)

@@ -51,7 +51,7 @@ def test_a_uuid_on_an_exactly_once_route_blocks_changed_retries_only_in_its_part
         return post(sidecar, key, fields=[*of(account), ("Authorization", token)], body=token.encode())
 
     key = str(uuid.uuid4())
-    with partitioned("postgres", on_unknown="fence") as sidecar:
+    with partitioned("postgres", on_unknown="exactly-once") as sidecar:
         assert send("first", "old").body == b"first"
         problem_of(send("first", "new"), 409, "other-credentials")
         assert send("second", "new").body == b"second"

@@ -211,7 +211,7 @@ def test_snippet_keeps_all_settings_and_hides_secrets():
         paste(sidecar, path["lines"].replace('cookies = ["SESSION_COOKIE"]', 'scope = ["header:X-User"]'))
         new, present = tomllib.loads(sidecar.admin("/config?format=toml").body.decode())["route"]
         keys = new.pop("idempotency")
-        assert (keys["mode"], keys["window"]) == ("content", "10s")
+        assert (keys["mode"], keys["ttl"]) == ("content", "10s")
         match = {"host": "test", "path": "/pay", "methods": ["POST"]}
         assert new == present | {"name": "app-post-pay", "match": match}
 
@@ -245,7 +245,7 @@ def test_snippet_asks_for_a_cookie_unless_the_scope_has_a_credential(entry, asks
 
 
 def test_no_snippet_is_offered_that_would_shorten_the_key_ttl():
-    with observing(STORE, idempotency={"store": "keys", "window": "7d"}) as sidecar:
+    with observing(STORE, idempotency={"store": "keys", "ttl": "7d"}) as sidecar:
         twice(sidecar, fields=ADA)
         (path,) = duplicates(sidecar, 2)["paths"]
         assert path["lines"] == "" and "24 hours" in path["advice"]
@@ -309,7 +309,7 @@ def test_no_snippet_is_offered_for_a_prefix():
 
 def test_a_protected_route_is_always_observed_and_says_why_duplicates_passed():
     keys = {"store": "keys", "mode": "content", "cookies": ["session"], "max_request": "1KiB",
-            "ignore_headers": ["X-Try"], "window": "1h"}
+            "ignore_headers": ["X-Try"], "ttl": "1h"}
     protected = route(cluster="app", match={"path": "/pay"}, idempotency=keys)
     with app(script=respond) as upstream, \
             Sidecar(protected + cluster("app", upstream.port) + STORE, workers=1) as sidecar:

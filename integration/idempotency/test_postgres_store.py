@@ -134,7 +134,7 @@ def test_a_batch_is_one_transaction_of_bounded_size(server):
 
 @pytest.mark.parametrize("default, on_unknown, claim, response", [
     ("off", "reject", "on", "on"), ("remote_apply", "reject", "remote_apply", "remote_apply"),
-    ("on", "fence", "off", "on"), ("remote_apply", "fence", "off", "remote_apply")])
+    ("on", "exactly-once", "off", "on"), ("remote_apply", "exactly-once", "off", "remote_apply")])
 def test_only_an_exactly_once_claim_is_not_flushed(server, default, on_unknown, claim, response):
     on_each_write(server, NOTE_COMMIT_LEVEL, deferred=True)
     with sidecar_on(f"{server.url()}?options=-csynchronous_commit%3D{default}",
@@ -174,7 +174,7 @@ def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_
     if old_schema:
         install_schema_of("0.5", server)
     note_level_of_report(server, f"{mark}.a")
-    with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
+    with sidecar_on(server.url(), marks(server), {"on_unknown": "exactly-once"}) as sidecar:
         assert post(sidecar, f"{mark}.a").status == 200
     assert server.sql("SELECT value FROM outrider.seen") == [(level,)]
 
@@ -186,7 +186,7 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
     def script(exchange):
         marks(server, gates[exchange.request.one("idempotency-key").decode()])(exchange)
 
-    with sidecar_on(server.url(), script, {"on_unknown": "fence"}, store=ONE_BATCH_AT_A_TIME) as sidecar, \
+    with sidecar_on(server.url(), script, {"on_unknown": "exactly-once"}, store=ONE_BATCH_AT_A_TIME) as sidecar, \
             contextlib.ExitStack() as stack:
         clients = [stack.enter_context(posted(sidecar, key)) for key in gates]
         wait_until(lambda: all(gate.waiting for gate in gates.values()), DEADLINE, "the marks")
@@ -258,7 +258,7 @@ def test_a_change_of_the_claims_result_under_load_fails_no_payment(server, colum
 def test_an_upgrade_of_the_schema_under_load_fails_no_payment_and_takes_effect(server):
     install_schema_of("0.5", server)
     note_level_of_report(server, "on.response.last")
-    with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
+    with sidecar_on(server.url(), marks(server), {"on_unknown": "exactly-once"}) as sidecar:
         statuses = statuses_around(lambda: server.sql(SCHEMA.read_text()), sidecar)
         assert statuses == [200] * len(sidecar.app.heads)
         assert post(sidecar, "on.response.last").status == 200
@@ -278,7 +278,7 @@ def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(se
     (old_claim,), = server.sql("SELECT pg_get_functiondef('outrider.claim'::regproc)")
     rejected, executed = str(uuid.uuid4()), str(uuid.uuid4())
     with PgBouncer(server) if pooled else contextlib.nullcontext(server) as address, \
-            sidecar_on(address.url(), script, {"on_unknown": "fence"}) as sidecar:
+            sidecar_on(address.url(), script, {"on_unknown": "exactly-once"}) as sidecar:
         assert (post_as(sidecar, rejected, "typo").status, post_as(sidecar, executed).status) == (400, 201)
         problem_of(post_as(sidecar, rejected, "typo", body=b"corrected"), 422, "reused")
         wait_until(has_alert, DEADLINE, "the alert", 0.2)

@@ -55,10 +55,10 @@ def call(client, port, key):
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-@pytest.mark.parametrize("kind, on_unknown", [("postgres", "fence"), ("postgres", "reexecute"),
+@pytest.mark.parametrize("kind, on_unknown", [("postgres", "exactly-once"), ("postgres", "reexecute"),
                                               ("redis", "reexecute")])
 def test_one_call_ends_with_its_response_although_its_sidecar_is_killed(client, kind, on_unknown):
-    fenced, keys, hanging, ended = on_unknown == "fence", ["booked", "unbooked"], [], threading.Event()
+    fenced, keys, hanging, ended = on_unknown == "exactly-once", ["booked", "unbooked"], [], threading.Event()
 
     def book(request):
         key = request.one("idempotency-key").decode()

@@ -99,7 +99,7 @@ def test_a_failover_of_one_shard_ends_the_replays_of_content(backend, event):
         assert response.status == 200
         return bool(response.all("idempotent-replayed"))
 
-    content = {"mode": "content", "cookies": ["session"], "window": "60s"}
+    content = {"mode": "content", "cookies": ["session"], "ttl": "60s"}
     with Cluster(2, program=backend) as nodes, endpoints(status(200)) as (shop,):
         prefix = {"prefix": "{keys}:"} if event == "new master" else {}
         store = toml_table("[store.keys]", store_at(nodes.owner, operation_timeout="10s", **prefix)["keys"])
@@ -225,7 +225,7 @@ def test_content_mode_keeps_a_user_in_one_slot(backend):
     permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
     with Cluster(3, program=backend, lines=[f"user ada on >pw {permissions}"]) as nodes, \
             endpoints(status(201)) as (orders,):
-        content = {"mode": "content", "cookies": ["s"], "window": "1h"}
+        content = {"mode": "content", "cookies": ["s"], "ttl": "1h"}
         body = (keyed_body(orders.port, content, match={"path": "/pay"}) + route("rest", cluster="app")
                 + f'[store.keys]\nurl = "redis://ada:pw@{nodes.owner.address}"\naccept_loss = true\n'
                 + 'connect_timeout = "5s"\noperation_timeout = "5s"\n')

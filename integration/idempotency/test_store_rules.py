@@ -308,7 +308,7 @@ def test_a_reexecution_waits_if_the_upstream_does_not_get_the_key(subject):
 @every_store
 def test_a_key_lasts_for_its_window_and_at_least_until_attempt_end(subject):
     with endpoints(BOOKS) as (app,):
-        sidecar, key = subject.serve(app.port, idempotency={"window": f"{TIMEOUT + 10}s"}), fresh_key()
+        sidecar, key = subject.serve(app.port, idempotency={"ttl": f"{TIMEOUT + 10}s"}), fresh_key()
         first = post(sidecar, key)
         subject.store.pass_time(TIMEOUT + 10)
         assert_replay(post(sidecar, key), first)

@@ -127,7 +127,7 @@ def test_a_restricted_namespace_accepts_the_manifest(restricted, source):
     assert_accepted(restricted, render(restricted.server, source))
 
 
-@pytest.mark.parametrize("flags", ["", "--config mine", "--keys-secret keys", "--leader", "--exec",
+@pytest.mark.parametrize("flags", ["", "--config-map mine", "--keys-secret keys", "--leader", "--exec",
                                    "--control core"])
 @pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
@@ -187,7 +187,7 @@ def test_inject_takes_directories_and_several_files(tmp_path):
 
 
 def test_the_pod_monitor_and_the_reference_fit_an_injected_pod():
-    objects = parse(inject("-f", DEPLOYMENT, "--leader", "--keys-secret", "a", "--config", "b"))
+    objects = parse(inject("-f", DEPLOYMENT, "--leader", "--keys-secret", "a", "--config-map", "b"))
     sidecar = spec_of(objects)["initContainers"][0]
     monitor = yaml.safe_load((MANIFESTS / "monitoring/podmonitor.yaml").read_text())["spec"]
     assert monitor["selector"]["matchLabels"].items() <= pod_of(objects[0])["metadata"]["labels"].items()

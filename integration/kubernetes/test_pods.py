@@ -47,7 +47,7 @@ def deploy(namespace, tmp_path):
                     volumes=[{"name": "data", "emptyDir": {}}], terminationGracePeriodSeconds=GRACE)
     path = tmp_path / "shop.json"
     path.write_text("\n---\n".join(map(json.dumps, shop)))
-    injected = run("inject", "-f", path, "--image", image, "--config", "file")
+    injected = run("inject", "-f", path, "--image", image, "--config-map", "file")
     assert injected.returncode == 0, injected.stderr
     namespace.apply(injected.stdout)
 

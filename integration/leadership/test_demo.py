@@ -127,7 +127,7 @@ def test_ports_in_use_and_user_environment_do_not_break_the_demo(tmp_path):
     variables = {"PORT": "x", "APP": "x", "OUTRIDER_SOCKET": "/none/admin.sock", "OUTRIDER_CACERT": "/none"}
     with socket.create_server(("127.0.0.1", 0)) as other_program:
         taken = other_program.getsockname()[1]
-        with running_demo(tmp_path, "--skip-scenes", *port_options(taken, taken, taken), **variables) as demo:
+        with running_demo(tmp_path, "--skip-scenarios", *port_options(taken, taken, taken), **variables) as demo:
             demo.read_until(LAST_LINE)
             assert f":{taken}/" not in demo.said
             assert [bool(get(page)) for page in demo.pages()] == [True, True]
@@ -166,7 +166,7 @@ def test_an_interrupted_tour_does_not_pass(tmp_path):
 
 @pytest.mark.parametrize("scene, line, broken_line, complaint", [
     ("keys", 'methods      = ["POST"]', 'methods = ["PUT"]', "not processed exactly once"),
-    ("keys", 'window       = "24h"', 'windo = "24h"', "sidecar exited with code 1"),
+    ("keys", 'ttl          = "24h"', 'windo = "24h"', "sidecar exited with code 1"),
     ("restart", 'hold        = "60s"', 'hold = "0s"', "failed instead of waiting"),
     ("health", 'balance   = "round-robin"', "panic_percent = 100", "despite health checks"),
     ("batch", "max_items = 100", "max_items = 2", "batching saved too few calls"),

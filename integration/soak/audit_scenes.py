@@ -58,7 +58,7 @@ class Scene(collections.namedtuple("Scene", "store on_unknown feature applicatio
         return " ".join(self)
 
     def is_valid(self):
-        if self.on_unknown == "fence" and (self.store != "postgres" or self.feature in ("batch", "retry")):
+        if self.on_unknown == "exactly-once" and (self.store != "postgres" or self.feature in ("batch", "retry")):
             return False
         if self.store == "log" and (self.feature == "leader" or self.fault == "store_away"):
             return False
@@ -119,7 +119,7 @@ class World(contextlib.ExitStack):
     def make_payers(self, ports):
         # A decline is no rejection if an earlier attempt may have taken effect, as with these two settings.
         resends = self.scene.on_unknown == "reexecute" or self.scene.feature == "retry"
-        return Payers(ports, RATE, repeats=True, two_callers=True, reencodes=self.scene.on_unknown == "fence",
+        return Payers(ports, RATE, repeats=True, two_callers=True, reencodes=self.scene.on_unknown == "exactly-once",
                       corrects=not resends)
 
     def receipts(self):
@@ -355,7 +355,7 @@ FAULTS = {fault.__name__: fault for fault in
 
 
 def valid_scenes():
-    values = ("log", "redis", "postgres"), ("reject", "reexecute", "fence"), FEATURES, audited_shop.SERVERS
+    values = ("log", "redis", "postgres"), ("reject", "reexecute", "exactly-once"), FEATURES, audited_shop.SERVERS
     return [scene for scene in map(Scene._make, itertools.product(*values, FAULTS)) if scene.is_valid()]
 
 

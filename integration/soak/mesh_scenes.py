@@ -66,7 +66,7 @@ def one_prober_checks_for_all_and_a_bad_one_does_no_harm(network, start):
     threading.Thread(target=socketserver.TCPServer(("", 3000), Application).serve_forever,
                      daemon=True).start()
     checked = cluster("app", f"{links.address(0)}:3000",
-                      health={"interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"})
+                      health={"interval": "200ms", "timeout": "200ms", "prober": "shared"})
     members = []
     for name, machine in zip("zab", network.ports[1:]):
         members.append(start(Member(name, members[:1], machine=machine, more=checked)))

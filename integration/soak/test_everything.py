@@ -301,7 +301,7 @@ class World(contextlib.ExitStack):
         return self.commands[-1].start()
 
     def try_out(self, node):
-        self.roll_out(node, ("--canary", "1", "--watch", "4s"))
+        self.roll_out(node, ("--canary", "1", "--canary-duration", "4s"))
 
     def reload(self, node):
         if node is not self.caller:

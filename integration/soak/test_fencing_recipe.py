@@ -38,7 +38,7 @@ def outdated_token(world):
         assert leader.admin("/leader/shop/transfer", "POST").status == 200
 
 
-@pytest.mark.parametrize("on_unknown", ["reject", "fence"])
+@pytest.mark.parametrize("on_unknown", ["reject", "exactly-once"])
 @pytest.mark.parametrize("fault", [vanish, outdated_token, lock])
 def test_each_payment_ends(fault, on_unknown, report):
     with FencingWorld() as world:
@@ -50,7 +50,7 @@ def test_each_payment_ends(fault, on_unknown, report):
         survivor = next(sidecar for sidecar in world.sidecars if sidecar.alive())
         violations = audit(payments, audited_shop.receipts_of(world.postgres),
                            audited_shop.executions_of(one.shop for one in world.replicas), world.faults,
-                           audited_shop.listed_for_operator(survivor), exactly_once=on_unknown == "fence")
+                           audited_shop.listed_for_operator(survivor), exactly_once=on_unknown == "exactly-once")
     unserved = sum(payment.served is None for payment in payments)
     report.append(f"{fault.__name__}, {on_unknown}: {len(payments)} payments, {unserved} not served")
     assert not violations, violations[0]

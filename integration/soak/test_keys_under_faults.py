@@ -40,11 +40,11 @@ SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 GRACE = 60  # seconds from the timeout to attempt_end
 GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "memory_budget_used_bytes")
 MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
-         "content": {"mode": "content", "window": "1h"},
-         "fence": {"on_unknown": "fence", "max_response": "4KiB"},
+         "content": {"mode": "content", "ttl": "1h"},
+         "exactly-once": {"on_unknown": "exactly-once", "max_response": "4KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
 ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
-          ("db", "fence")]
+          ("db", "exactly-once")]
 OWNER, STRANGER = "owner", "stranger"  # on a webhook route, STRANGER forges deliveries
 Operation = collections.namedtuple("Operation", "store mode key")
 
@@ -112,7 +112,7 @@ class World(contextlib.ExitStack):
             return 400, b"forged"
         if rng.random() < 0.1:
             return rng.choice([None, (429, b"later")])
-        if mode == "fence":
+        if mode == "exactly-once":
             try:
                 self.postgres.sql("INSERT INTO payments VALUES (%s); SELECT outrider.mark(%s)",
                                   key, field("outrider-claim"), user="app")
@@ -157,7 +157,7 @@ class World(contextlib.ExitStack):
         node = self.nodes[int(key) % 2] if store == "log" else rng.choice(self.nodes)
         padding = random.Random(key).choice([0] * 8 + [70_000])
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
-        fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode in ("reject", "fence"))
+        fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode in ("reject", "exactly-once"))
         # Another write by the same user would release the key. So with the `log` store, each user has only
         # one operation.
         if (store, mode) == ("log", "content"):
@@ -191,9 +191,9 @@ class World(contextlib.ExitStack):
             if is_replay and is_booked:
                 self.replayed.setdefault(key, clock.now())
         else:
-            own = {"fence": [409, 500], "webhook": [400] * (caller == STRANGER)}.get(mode, [409])
+            own = {"exactly-once": [409, 500], "webhook": [400] * (caller == STRANGER)}.get(mode, [409])
             assert response.status in (429, 502, 503, 504, *own) and not is_replay, (operation, response)
-            assert (mode, outcome) != ("fence", "unknown"), operation
+            assert (mode, outcome) != ("exactly-once", "unknown"), operation
         if is_booked and (succeeded or outcome == "done"):
             self.confirmed.add(key)
         return outcome
@@ -215,7 +215,7 @@ class World(contextlib.ExitStack):
             self.outcomes.append(f"list {listing.returncode}")
             entries = json.loads(listing.stdout) if listing.returncode == 0 else []
             unknown = [entry for entry in entries if entry["state"] == "unknown"]
-            assert not [entry for entry in unknown if entry["route"] == "db-fence"]
+            assert not [entry for entry in unknown if entry["route"] == "db-exactly-once"]
             for verdict, is_booked in ("--executed", True), ("--not-executed", False):
                 names = [entry[rng.choice(["id", "key"])] for entry in unknown
                          if (entry["key"] in self.booked) == is_booked]
@@ -291,7 +291,7 @@ class World(contextlib.ExitStack):
                    f"a final response to {operation}", 0.3)
 
     def assert_promises_held(self, threads):
-        fenced = [one for one in self.operations if one.mode == "fence"]
+        fenced = [one for one in self.operations if one.mode == "exactly-once"]
         list(threads.map(self.settle, [one for one in fenced if one.key not in self.confirmed]))
         for node in self.nodes:
             wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),

@@ -53,7 +53,7 @@ void check_losses(std::vector<Alert>& out, const StoreReport& store) {
                              "to clear this alert."
                            : "Retries of earlier requests may be executed again. Check the store's server, "
                              "and check the service for requests that were executed twice. This alert clears "
-                             "after the routes' TTL (`window`), or when the sidecar restarts.",
+                             "after the routes' TTL (`ttl`), or when the sidecar restarts.",
              .details = status.damage});
     }
     if (!status.risks.empty()) {
@@ -68,7 +68,7 @@ void check_losses(std::vector<Alert>& out, const StoreReport& store) {
 std::string full_store_action(const idempotency::StoreStatus& status) {
     const std::string advice = std::string("Raise ") +
                                (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
-                               ", or shorten the routes' TTL (`window`). ";
+                               ", or shorten the routes' TTL (`ttl`). ";
     if (status.server_evicts_keys) {
         return advice +
                "This Redis evicts keys when it is full, so retries can be executed twice. Set "
@@ -81,8 +81,8 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
     const idempotency::StoreStatus& status = store.status;
     const std::string advice =
         status.kind == "log"
-            ? "Raise max_disk, enlarge the disk, or shorten the routes' TTL (`window`)."
-            : "Raise max_memory, shorten the routes' TTL (`window`), or store the keys on disk.";
+            ? "Raise max_disk, enlarge the disk, or shorten the routes' TTL (`ttl`)."
+            : "Raise max_memory, shorten the routes' TTL (`ttl`), or store the keys on disk.";
     if (status.keys_kept_for) {
         out.push_back({.id = {"store_keys_evicted", store.name},
                        .what = "Store " + store.name + " is full and keeps keys for only " +
@@ -102,11 +102,10 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
     const auto& shortage = status.shortage;
     if (shortage && 100 * shortage->used_bytes >= kForecastFromPercent * shortage->limit_bytes) {
         const bool of_index = status.kind == "log" && !shortage->of_disk;
-        out.push_back(
-            {.id = {"store_filling_up", store.name},
-             .what = "Store " + store.name + ": " + forecast_text(*shortage),
-             .action = of_index ? "Raise max_memory, or shorten the routes' TTL (`window`)." : advice,
-             .details = store.largest_paths});
+        out.push_back({.id = {"store_filling_up", store.name},
+                       .what = "Store " + store.name + ": " + forecast_text(*shortage),
+                       .action = of_index ? "Raise max_memory, or shorten the routes' TTL (`ttl`)." : advice,
+                       .details = store.largest_paths});
     }
 }
 

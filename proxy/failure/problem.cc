@@ -311,7 +311,7 @@ constexpr Problem kProblems[] = {
         "urn:outrider:idempotency:busy"),
     row(kKeyStoreFull, 503, "destination_unavailable", Flag::kStoreError, kRetry,
         "The idempotency key store is full.",
-        hint("the key store is full", "store.NAME.max_memory, store.NAME.max_disk, route.idempotency.window",
+        hint("the key store is full", "store.NAME.max_memory, store.NAME.max_disk, route.idempotency.ttl",
              "Enlarge the store, or shorten the TTL."),
         "urn:outrider:idempotency:store"),
     row(kKeyStoreFailed, 503, "destination_unavailable", Flag::kStoreError, kRetry,

@@ -23,7 +23,7 @@
 // cancels the earlier checks, so one check that hangs does no harm. A timeout also fails the later checks, so
 // a frozen endpoint is unhealthy after one timeout.
 //
-// With prober = "emergent-leader", one sidecar of a service (the prober) runs the checks and gossips its
+// With prober = "shared", one sidecar of a service (the prober) runs the checks and gossips its
 // results. The others skip a check while the prober's recent result agrees with their own last one. The
 // prober's result alone never changes an endpoint's health.
 #pragma once

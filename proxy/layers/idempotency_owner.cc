@@ -33,8 +33,8 @@ bool is_stream_type(std::string_view type) {
            grpc::is_web_type(type);
 }
 
-// With on_unknown = "fence", the service must call outrider.mark() last in its transaction. This function
-// counts and logs a call that came too `early`, or else a missing call.
+// With on_unknown = "exactly-once", the service must call outrider.mark() last in its transaction. This
+// function counts and logs a call that came too `early`, or else a missing call.
 void count_wrong_mark(const Request& request, WorkerContext& worker, bool early) {
     const RouteEntry& route = *request.route;
     const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;

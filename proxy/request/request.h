@@ -113,7 +113,7 @@ struct RequestSending {
     Ref<CallHooks> hooks;  // null for most requests
 
     // Holds the value for Outrider-Claim, in the request's arena. The value is empty unless the route has
-    // on_unknown = "fence".
+    // on_unknown = "exactly-once".
     std::string_view claim;
 
     // No attempt begins at or after this time, when the store may give the idempotency key to another

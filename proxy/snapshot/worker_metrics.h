@@ -20,7 +20,7 @@ struct RouteMetrics {
     GrpcCounters* grpc = nullptr;
 };
 
-// These pointers are null unless the cluster has [cluster.channel] mode = "pipelined".
+// These pointers are null unless the cluster has [cluster.pipelining].
 struct PipelineMetrics {
     Gauge* depth = nullptr;       // pipelined requests in flight
     Counter* requests = nullptr;  // pipelined requests in total

@@ -1,5 +1,5 @@
-// Manages one worker's pipelined HTTP/1.1 connections to a cluster ([cluster.channel]). A request that is not
-// pipelined takes a "pooled" connection of the Http1Pool instead.
+// Manages one worker's pipelined HTTP/1.1 connections to a cluster ([cluster.pipelining]). A request that is
+// not pipelined takes a "pooled" connection of the Http1Pool instead.
 //
 // A request joins the endpoint's connection with the fewest requests, even one that is still connecting.
 // While no connection is idle, the pool opens another, up to `connections`. A stalled or closing connection

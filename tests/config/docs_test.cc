@@ -143,7 +143,7 @@ TEST(ConfigDocs, EverySettingIsDocumented) {
     const std::string all = to_toml(*result.settings);
     for (const char* section : {"route.retry", "route.rate_limit", "route.fault", "route.idempotency",
                                 "route.batch", "cluster.health", "cluster.outlier", "cluster.limits",
-                                "cluster.channel", "store.local", "store.shared", "store.scratch"}) {
+                                "cluster.pipelining", "store.local", "store.shared", "store.scratch"}) {
         EXPECT_THAT(all, HasSubstr("[" + std::string(section) + "]"));
     }
     std::istringstream lines(all);

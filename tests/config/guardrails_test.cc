@@ -101,9 +101,9 @@ const std::string kPay = "name = 'pay'\nmatch.path_prefix = '/pay'\nidempotency.
 TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
     for (const char* const change :
          {"scope = ['source']", "header = 'Key'", "key = ['json:/id']", "mode = 'webhook'", "namespace = 'n'",
-          "methods = ['POST']", "window = '23h'", "on_unknown = 'reexecute'"})
+          "methods = ['POST']", "ttl = '23h'", "on_unknown = 'reexecute'"})
         EXPECT_EQ(lost(route(kPay), route(kPay + "idempotency." + change)), "keys") << change;
-    for (const char* const change : {"window = '48h'", "header = 'idempotency-key'", "require = true",
+    for (const char* const change : {"ttl = '48h'", "header = 'idempotency-key'", "require = true",
                                      "methods = ['PUT', 'PATCH', 'POST']", "max_response = '1MiB'"})
         EXPECT_EQ(lost(route(kPay), route(kPay + "idempotency." + change)), "") << change;
     for (const char* const keys : {"name = 'pay'\nidempotency.store = 'b'", "name = 'pay'"})
@@ -115,7 +115,7 @@ TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
 }
 
 TEST(Guardrails, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
-    const std::string fenced = route(kPay + "idempotency.on_unknown = 'fence'");
+    const std::string fenced = route(kPay + "idempotency.on_unknown = 'exactly-once'");
     const std::string puts = route("match.methods = ['PUT']");
     EXPECT_EQ(lost(fenced, puts + fenced), "keys");
     EXPECT_EQ(lost(route(kPay), puts + route(kPay)), "");
@@ -132,7 +132,7 @@ TEST(Guardrails, ContentModeKeepsTheKeysOfClients) {
     const std::string content = route(kPay + "idempotency.mode = 'content'\nidempotency.cookies = ['s']");
     const std::string request = kPay + "idempotency.cookies = ['s']\n";
     EXPECT_EQ(lost(route(request), content), "");
-    EXPECT_EQ(lost(route(request + "idempotency.window = '48h'"), content), "keys");
+    EXPECT_EQ(lost(route(request + "idempotency.ttl = '48h'"), content), "keys");
     EXPECT_EQ(lost(content, route(request)), "keys");
 }
 

@@ -69,7 +69,7 @@ header = "X-Key"
 require = true
 methods = ["PUT", "DELETE"]
 scope = ["credentials", "header:X-User", "query:tenant", "source"]
-window = "30d"
+ttl = "30d"
 store = "s"
 in_flight = "wait"
 wait_timeout = "5m"
@@ -121,10 +121,10 @@ TEST(ConfigIdempotency, AShortTtlWarnsWithTheRealLifetime) {
 TEST(ConfigIdempotency, CommonMistakesLeadToTheFix) {
     check(keyed, {{R"(key = "header:X-Key")", "found a string; put it in square brackets"},
                   {R"(key_header = "X-Key")", "did you mean 'header'?"},
-                  {R"(expires = "1h")", "did you mean 'window'?"},
+                  {R"(expires = "1h")", "did you mean 'ttl'?"},
                   {R"(fence = true)", "did you mean 'on_unknown'?"},
-                  {R"(window = "1w")", "\"7d\""},
-                  {R"(window = 7d)", "need quotes"},
+                  {R"(ttl = "1w")", "\"7d\""},
+                  {R"(ttl = 7d)", "need quotes"},
                   {R"(mode = webhook)", "need quotes"},
                   {R"(scope = ["cookie:sid"])", "use the `cookies` setting"}});
     check(route_with, {{R"(path = "/pay")", "in [route.match]"},
@@ -202,7 +202,7 @@ TEST(ConfigIdempotency, ContentModeMustDistinguishUsers) {
                        {R"(scope = ["header:X-Tenant", "header:X-Tenant-User"])", ""},
                        {R"(cookies = ["SESSION_COOKIE"])", "cookies: SESSION_COOKIE is a placeholder"},
                        {R"(scope = ["header:X-Customer"])", "scope: if several users share"},
-                       {R"(window = "5s")", refused},
+                       {R"(ttl = "5s")", refused},
                        {R"(scope = ["credentials", "source"])", refused},
                        {R"(scope = ["header:cookie", "header:X-Real-IP", "header:User-Agent"])", refused}});
 }
@@ -232,7 +232,7 @@ TEST(ConfigIdempotency, ShortContentModeTtlDoesNotAffectClientKeys) {
     EXPECT_EQ(s.window, Duration(10s));
     EXPECT_EQ(s.key_window(), Duration(24h));
     EXPECT_EQ(s.wait_timeout, Duration(5min));
-    EXPECT_EQ(idempotency_of(by_content(R"(cookies = ["s"], window = "2d")")).key_window(), Duration(48h));
+    EXPECT_EQ(idempotency_of(by_content(R"(cookies = ["s"], ttl = "2d")")).key_window(), Duration(48h));
     const LoadResult result = parse_text(file);
     ASSERT_TRUE(result.settings);
     EXPECT_EQ(idempotency_of(to_toml(*result.settings)), s);
@@ -268,10 +268,10 @@ TEST(ConfigIdempotency, Values) {
               {"scope = [\"query:a=b\"]", "'query:a=b' does not identify a caller"},
               {"scope = [\"source:x\"]", "'source:x' does not identify a caller"},
               {"scope = [\"header:Connection\"]", "Connection cannot identify a caller"},
-              {"window = \"1s\", max_request = \"0\"",
-               "warning: route[1].idempotency.window: idempotency keys are kept for 6m instead of 1s"},
-              {"window = \"999ms\"", "999ms is out of range (1s to 30d)"},
-              {"window = \"31d\"", "31d is out of range (1s to 30d)"},
+              {"ttl = \"1s\", max_request = \"0\"",
+               "warning: route[1].idempotency.ttl: idempotency keys are kept for 6m instead of 1s"},
+              {"ttl = \"999ms\"", "999ms is out of range (1s to 30d)"},
+              {"ttl = \"31d\"", "31d is out of range (1s to 30d)"},
               {"in_flight = \"waits\"", "'waits' is not one of: wait, conflict (did you mean 'wait'?)"},
               {"wait_timeout = \"1ms\"", ""},
               {"wait_timeout = \"0s\"", "0s is out of range (1ms to 5m)"},
@@ -282,7 +282,7 @@ TEST(ConfigIdempotency, Values) {
               {"on_store_error = \"forwrd\"",
                "'forwrd' is not one of: reject, forward (did you mean 'forward'?)"},
               {"on_unknown = \"rexecute\"",
-               "'rexecute' is not one of: reject, reexecute, fence (did you mean 'reexecute'?)"},
+               "'rexecute' is not one of: reject, reexecute, exactly-once (did you mean 'reexecute'?)"},
               {"not_executed = []", ""},
               {"not_executed = [300, \"429\", \"599+retry-after\", \"NOT_FOUND\"]", ""},
               {"not_executed = [200]", "not_executed[1]: '200' is not a status from 300"},
@@ -332,7 +332,7 @@ TEST(ConfigIdempotency, WarnsOfEachSettingThatWeakensTheGuarantee) {
 std::string fenced(std::string_view lines) {
     return file_with_route(
                "name = \"pay\"\ncluster = \"app\"\n[route.idempotency]\nstore = \"s\"\non_unknown = "
-               "\"fence\"\n" +
+               "\"exactly-once\"\n" +
                std::string(lines)) +
            "[store.s]\nkind = \"postgres\"\nurl = \"postgres://db/shop\"\n[node]\nservice = \"shop\"\n";
 }
@@ -348,10 +348,12 @@ TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
     for (const Row& row : refused) {
         const LoadResult result = parse_text(fenced(row.lines));
         EXPECT_FALSE(result.settings) << row.lines;
-        EXPECT_THAT(lines_of(result), testing::Contains(testing::HasSubstr(
-                                          "on_unknown: \"fence\" cannot be used with " + row.expected)));
+        EXPECT_THAT(lines_of(result),
+                    testing::Contains(testing::HasSubstr("on_unknown: \"exactly-once\" cannot be used with " +
+                                                         row.expected)));
     }
-    check(keyed, {{"on_unknown = \"fence\"", "\"fence\" requires store.s to have kind = \"postgres\""}});
+    check(keyed, {{"on_unknown = \"exactly-once\"",
+                   "\"exactly-once\" requires store.s to have kind = \"postgres\""}});
 }
 
 TEST(ConfigIdempotency, WarnsOfSettingsWithoutEffect) {
@@ -389,7 +391,7 @@ TEST(ConfigIdempotency, TheRouteTimeoutIsRequiredAndBoundsOtherTimeouts) {
               {"timeout = \"1x\"", "timeout: '1x'"},
               {"timeout = \"1ms\"", ""},  // defaults cause no warning
               {"timeout = \"2d\"",
-               "f.toml:10:1: warning: route[1].idempotency.window: idempotency keys are kept for "},
+               "f.toml:10:1: warning: route[1].idempotency.ttl: idempotency keys are kept for "},
           });
     check(with_memory, {
                            {"timeout = \"9s\"\nidempotency = { store = \"s\", wait_timeout = \"10s\" }",
@@ -727,7 +729,7 @@ TEST(ConfigIdempotency, RoundTrips) {
          {keyed(""), keyed("scope = []"), keyed("in_flight = \"conflict\""),
           keyed("header = \"X\", require = true, methods = [\"PUT\"], scope = "
                 "[\"query:t\", \"source\"]"),
-          keyed("window = \"6m\", wait_timeout = \"1ms\", max_request = \"0\", max_response = \"1B\", "
+          keyed("ttl = \"6m\", wait_timeout = \"1ms\", max_request = \"0\", max_response = \"1B\", "
                 "policy_url = \"http://a\""),
           keyed("on_store_error = \"forward\", on_unknown = \"reexecute\", not_executed = [429, \"5xx\"]"),
           keyed("not_executed = []"), route_with("upstream_deduplicates = true"),

@@ -107,8 +107,7 @@ max_connections = 4
 max_pending = 5
 max_requests = 6
 hold = "7s"
-[cluster.channel]
-mode = "pipelined"
+[cluster.pipelining]
 connections = 1
 depth = 1024
 stall_timeout = "250ms"
@@ -234,8 +233,8 @@ TEST(ConfigPolicies, ValuesOfHealth) {
                      {"unhealthy_after = 101", "out of range (1 to 100)"},
                      {"healthy_after = 0", "out of range (1 to 100)"},
                      {"prober = \"all\"", ""},
-                     {"prober = \"emergent-leader\"", "health.prober: 'emergent-leader' needs [gossip]"},
-                     {"prober = \"al\"", "'al' is not one of: all, emergent-leader (did you mean 'all'?)"}});
+                     {"prober = \"shared\"", "health.prober: 'shared' needs [gossip]"},
+                     {"prober = \"al\"", "'al' is not one of: all, shared (did you mean 'all'?)"}});
 }
 
 TEST(ConfigPolicies, ValuesOfOutlierAndLimits) {

@@ -35,7 +35,8 @@ TEST(ConfigShorthand, FenceNeedsPostgres) {
     EXPECT_EQ(settings_for(options).routes.at(0).idempotency->on_unknown, OnUnknown::kFence);
     for (const char* keys : {"", "./keys", "redis://cache"}) {
         options.keys = keys;
-        EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message, HasSubstr("--fence: "));
+        EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message,
+                    HasSubstr("--exactly-once: "));
     }
 }
 
@@ -52,7 +53,8 @@ TEST(ConfigShorthand, OnlyTheNamedPathsAreExactlyOnceAndAllShareTheirKeys) {
         EXPECT_EQ(route.idempotency->key_namespace, "shop");
     }
     options.keys = "./keys";
-    EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message, HasSubstr("--fence: "));
+    EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message,
+                HasSubstr("--exactly-once: "));
 }
 
 TEST(ConfigShorthand, KeyHeaderAndWindowApplyToEveryRoute) {
@@ -81,7 +83,7 @@ TEST(ConfigShorthand, InvalidKeyHeaderOrWindowNamesTheOption) {
     for (const char* header : {"Host", "A, B", "A\"\nB"})
         EXPECT_THAT(error(header, ""), testing::StartsWith("--key-header: "));
     for (const char* window : {"7", "0s", "31d"})
-        EXPECT_THAT(error("", window), testing::StartsWith("--key-window: "));
+        EXPECT_THAT(error("", window), testing::StartsWith("--key-ttl: "));
 }
 
 TEST(ConfigShorthand, FenceRefusesAPathThatWouldMatchNoRequest) {

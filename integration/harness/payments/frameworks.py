@@ -74,14 +74,14 @@ class FrameworkShop(Process):
 
 
 class FencedSidecar(Sidecar):
-    """Runs the guide's command. `fence` replaces its option --fence."""
+    """Runs the guide's command. `fence` replaces its option --exactly-once."""
 
     def __init__(self, shop, postgres, fence=None):
         super().__init__("")
         command = Section("exactly-once", "Turn on exactly-once routes").commands[0]
         self.words = shlex.split(command.replace("3000", str(shop.port)))[1:]
         if fence is not None:
-            self.words[self.words.index("--fence"):] = fence
+            self.words[self.words.index("--exactly-once"):] = fence
         self.url = postgres.url()
 
     def command(self):

@@ -86,15 +86,15 @@ def test_key_header_and_key_window_replace_the_defaults(tmp_path):
         return post(sidecar, fields=[("X-Key", "order-1")])
 
     with app() as upstream, WithoutFile("--to", upstream.port, "--keys", tmp_path / "keys",
-                                        "--key-header", "X-Key", "--key-window", "7d") as sidecar:
+                                        "--key-header", "X-Key", "--key-ttl", "7d") as sidecar:
         assert pay().status == 200
         assert pay().one("idempotent-replayed") == b"true"
-        assert b'window = "7d"' in sidecar.admin("/config?format=toml").body
+        assert b'ttl = "7d"' in sidecar.admin("/config?format=toml").body
 
 
 @pytest.mark.parametrize("arguments, expected", [
-    ("run --to 3000 --keys ./k --ttl 7d", "unknown option --ttl; use --key-window"),
-    ("run --to 3000 --ttl=7d -- node app.js", "unknown option --ttl; use --key-window"),
+    ("run --to 3000 --keys ./k --ttl 7d", "unknown option --ttl; use --key-ttl"),
+    ("run --to 3000 --ttl=7d -- node app.js", "unknown option --ttl; use --key-ttl"),
     ("run --to 3000 --port 3000", "unknown option --port; use --listen"),
     ("run --upstream 3000", "unknown option --upstream; use --to"),
     ("run --to 3000 --key ./k", "unknown option --key (did you mean '--keys'?)"),

@@ -478,7 +478,7 @@ def test_an_idle_pipelined_connection_is_not_held(stack):
     arrived = []
     upstream = stack.enter_context(app(script=arrived.append))
     sidecar = stack.enter_context(
-        Sidecar(route(cluster="app") + cluster("app", upstream.port, channel={"mode": "pipelined"})))
+        Sidecar(route(cluster="app") + cluster("app", upstream.port, pipelining={})))
     client = stack.enter_context(sidecar.client())
     for count in (1, 2):
         client.send(request_bytes())

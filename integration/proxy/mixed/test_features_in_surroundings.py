@@ -53,7 +53,7 @@ rate_limits | 2 refused | 1 masked, 2 refused | 2 refused | 2 dropped | 2 refuse
 
 # ---- rows --------------------------------------------------------------------------------------------------
 
-CONTENT_MODE = {"store": "keys", "mode": "content", "cookies": ["session"], "window": "1h"}
+CONTENT_MODE = {"store": "keys", "mode": "content", "cookies": ["session"], "ttl": "1h"}
 FEATURES = {}
 
 
@@ -125,7 +125,7 @@ def batching(shop, prove):
     prove(lambda: shop.metric("batch_requests_total", outcome="shared") >= 5)
 
 
-@feature(cluster={"channel": {"mode": "pipelined", "connections": 1, "stall_timeout": "1h"}})
+@feature(cluster={"pipelining": {"connections": 1, "stall_timeout": "1h"}})
 def pipelining(shop, prove):
     # A connection carries one request alone before it is shared.
     shop.send(Order("ann", "menu", "GET"))

@@ -94,7 +94,7 @@ struct Output {
             const Result<Injected> twice = inject(text, again);
             EXPECT_EQ(twice ? twice->text : twice.error().message, text);
         }
-        const bool fenced = file().find("\"fence\"") != std::string::npos;
+        const bool fenced = file().find("\"exactly-once\"") != std::string::npos;
         if (!file().empty()) load(fenced ? "postgres://db/shop" : "redis://keys");
     }
 

@@ -42,9 +42,11 @@ TEST(InjectKeys, FenceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
     };
     EXPECT_TRUE(is_fenced(Output(shop(), fence)));
     EXPECT_TRUE(is_fenced(Output(Output(shop(), fence).text)));
-    EXPECT_FALSE(is_fenced(Output(annotated(shop(), "outrider/fence: 'false'"), fence)));
-    EXPECT_PART(refusal(annotated(shop(), "outrider/fence: false"), fence), "outrider/fence must be");
-    EXPECT_PART(error_message(inject(shop(), {.fence = {.all = true}})), "--fence requires --keys-secret");
+    EXPECT_FALSE(is_fenced(Output(annotated(shop(), "outrider/exactly-once: 'false'"), fence)));
+    EXPECT_PART(refusal(annotated(shop(), "outrider/exactly-once: false"), fence),
+                "outrider/exactly-once must be");
+    EXPECT_PART(error_message(inject(shop(), {.fence = {.all = true}})),
+                "--exactly-once requires --keys-secret");
 }
 
 TEST(InjectKeys, ThePasswordComesFromTheMountedSecret) {
@@ -91,7 +93,7 @@ TEST(InjectChanges, ANewRouteToTheApplicationInheritsKeysAndGuard) {
     const std::string second = "\n[[cluster]]\nname = 'b'\nhealth.kind = 'tcp'\nendpoints = ";
     for (const std::string& lines : std::vector<std::string>{
              "cluster = 'app'\ntimeout = '30s'", "cluster = 'app'\nmatch.methods = ['GET', 'POST']",
-             "cluster = 'app'\nmatch.headers.X-Beta = '1'", "cluster = 'app'\nidempotency.window = '48h'",
+             "cluster = 'app'\nmatch.headers.X-Beta = '1'", "cluster = 'app'\nidempotency.ttl = '48h'",
              "clusters = [{ name = 'b' }, { name = 'app' }]" + second + "['127.0.0.1:7000']",
              "cluster = 'app'\nidempotency.mode = 'request'",
              "ranges = { key = 'query:a', from = { '' = 'app' } }",
@@ -152,19 +154,21 @@ std::string api_route(const std::string& lines) {
 }
 
 TEST(InjectFence, TheOptionAndTheAnnotationTakePaths) {
-    const std::string expected = "fence-1=/pay fence-2=/orders/{id} app";
+    const std::string expected = "exactly-once-1=/pay exactly-once-2=/orders/{id} app";
     EXPECT_EQ(fences_of(Output(shop(), fencing({"/pay", "/orders/{id}"}))), expected);
-    const Output out(annotated(shop(), "outrider/fence: '/pay /orders/{id}'"), fencing({"/other"}));
+    const Output out(annotated(shop(), "outrider/exactly-once: '/pay /orders/{id}'"), fencing({"/other"}));
     EXPECT_EQ(fences_of(out), expected);
-    EXPECT_PART(out.notes, "overrides --fence");
+    EXPECT_PART(out.notes, "overrides --exactly-once");
     for (const config::RouteSettings& route : out.settings.routes)
         EXPECT_EQ(route.idempotency.value().key_namespace, "prod.shop");
-    EXPECT_PART(refusal(annotated(shop(), "outrider/fence: '/a, /b'"), fencing({})), "contains a comma");
-    EXPECT_PART(refusal(annotated(shop(), "outrider/fence: ''"), fencing({})), "must be a list of paths");
+    EXPECT_PART(refusal(annotated(shop(), "outrider/exactly-once: '/a, /b'"), fencing({})),
+                "contains a comma");
+    EXPECT_PART(refusal(annotated(shop(), "outrider/exactly-once: ''"), fencing({})),
+                "must be a list of paths");
 }
 
 TEST(InjectFence, OnlyAFenceWithoutPathsGetsAWarning) {
-    const Output out(annotated(shop(), "outrider/fence: 'true'"), fencing({}));
+    const Output out(annotated(shop(), "outrider/exactly-once: 'true'"), fencing({}));
     EXPECT_EQ(fences_of(out), "app=");
     EXPECT_PART(out.notes, "a login form");
     EXPECT_FALSE(Output(shop(), fencing({"/pay"})).says("a login form"));
@@ -178,7 +182,7 @@ TEST(InjectFence, APathKeepsTheSettingsOfItsRoute) {
         changing(api_route("match.path_prefix = '/api'\nleader_guard = false") +
                      "[[route]]\nname = 'app'\nidempotency = { namespace = 'n', scope = ['header:X-User'] }",
                  options));
-    ASSERT_EQ(fences_of(out), "fence-1=/api/pay api fence-2=/pay app");
+    ASSERT_EQ(fences_of(out), "exactly-once-1=/api/pay api exactly-once-2=/pay app");
     for (const config::RouteSettings& route : out.settings.routes) {
         EXPECT_EQ(route.idempotency.value().key_namespace, "n");
         EXPECT_EQ(route.idempotency.value().scope.at(0).kind, config::Selector::Kind::kHeader);
@@ -191,13 +195,13 @@ TEST(InjectFence, APathKeepsTheSettingsOfItsRoute) {
 TEST(InjectFence, ExactlyOnceAppliesOnlyWhereARouteOverlapsThePath) {
     const std::pair<const char*, const char*> cases[] = {
         {"match.path = '/a/{order}/pay'", "api=/a/{order}/pay app"},
-        {"match.path = '/a/7/pay'", "api=/a/7/pay fence-1=/a/{id}/pay app"},
-        {"match.path = '/a/7/{verb}'", "fence-1=/a/7/pay api fence-2=/a/{id}/pay app"},
-        {"match.path_prefix = '/a/7'", "fence-1=/a/7/pay api fence-2=/a/{id}/pay app"},
-        {"match.path_prefix = '/a/{id}/pay'", "fence-1=/a/{id}/pay api app"},
-        {"match.headers.X-Beta = '1'", "fence-1=/a/{id}/pay api fence-2=/a/{id}/pay app"},
-        {"match.methods = ['GET']", "api fence-1=/a/{id}/pay app"},
-        {"match.path = '/a/{id}/pay/later'", "api fence-1=/a/{id}/pay app"}};
+        {"match.path = '/a/7/pay'", "api=/a/7/pay exactly-once-1=/a/{id}/pay app"},
+        {"match.path = '/a/7/{verb}'", "exactly-once-1=/a/7/pay api exactly-once-2=/a/{id}/pay app"},
+        {"match.path_prefix = '/a/7'", "exactly-once-1=/a/7/pay api exactly-once-2=/a/{id}/pay app"},
+        {"match.path_prefix = '/a/{id}/pay'", "exactly-once-1=/a/{id}/pay api app"},
+        {"match.headers.X-Beta = '1'", "exactly-once-1=/a/{id}/pay api exactly-once-2=/a/{id}/pay app"},
+        {"match.methods = ['GET']", "api exactly-once-1=/a/{id}/pay app"},
+        {"match.path = '/a/{id}/pay/later'", "api exactly-once-1=/a/{id}/pay app"}};
     for (const auto& [match, expected] : cases)
         EXPECT_EQ(fences_of(Output(shop(), changing(api_route(match), fencing({"/a/{id}/pay"})))), expected);
 }
@@ -231,9 +235,9 @@ TEST(InjectFence, ExactlyOncePathIsNotResent) {
 
 TEST(InjectFence, EditedFileMustMakeEachPathExactlyOnce) {
     std::string text = Output(shop(), fencing({"/pay"})).text;
-    text.insert(text.find("fence-1"), "my-");
+    text.insert(text.find("exactly-once-1"), "my-");
     EXPECT_EQ(refusal_without_options(text), "");
-    text.insert(text.find("/pay", text.find("outrider/fence")), "/refund ");
+    text.insert(text.find("/pay", text.find("outrider/exactly-once")), "/refund ");
     EXPECT_PART(refusal_without_options(text), "match    = { path = \"/refund\" }");
 }
 
@@ -250,7 +254,7 @@ TEST(InjectChanges, ARouteThatInheritsReexecuteAlsoInheritsUpstreamDeduplicates)
         return from_pay.find("upstream_deduplicates = true") < from_pay.find("[[route]]");
     };
     EXPECT_TRUE(deduplicates("timeout = '30s'"));
-    EXPECT_TRUE(deduplicates("idempotency.window = '48h'"));
+    EXPECT_TRUE(deduplicates("idempotency.ttl = '48h'"));
     EXPECT_FALSE(deduplicates("", ""));
     EXPECT_FALSE(deduplicates("", "upstream_deduplicates = true\nmatch.path = '/app'"));
     for (const char* own :
@@ -270,7 +274,7 @@ TEST(InjectChanges, RouteWithItsOwnStoreReportsMissingSettings) {
         "[[route]]\nname = 'app'\nidempotency.scope = ['credentials', 'header:X-Payer']\n" + new_route("pay");
     EXPECT_FALSE(Output(shop(), with_fence_and_guard(file)).says("does not inherit"));
     const Output out(shop(), with_fence_and_guard(file + "idempotency.store = 'keys'"));
-    EXPECT_PART(out.notes, "route pay does not inherit `fence`");
+    EXPECT_PART(out.notes, "route pay does not inherit `exactly-once`");
     EXPECT_PART(out.notes, "route pay does not inherit `scope`");
     const std::string other_scope = "idempotency.scope = ['credentials', 'header:X-Region']";
     EXPECT_PART(Output(shop(), changing(file + other_scope)).notes, "route pay does not inherit `scope`");

@@ -914,7 +914,7 @@ DECLARE
 BEGIN
     IF coalesce(claim, '') = '' THEN
         RAISE 'outrider.mark: the request has no Outrider-Claim field' USING ERRCODE = 'OR002',
-            HINT = 'Send the request through an outrider route with on_unknown = "fence".';
+            HINT = 'Send the request through an outrider route with on_unknown = "exactly-once".';
     -- A regular expression with these counts would be slow.
     ELSIF translate(claim, '123456789abcdef', '000000000000000')
           <> repeat('0', 64) || '.00000000-0000-0000-0000-000000000000' THEN
