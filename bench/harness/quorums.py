@@ -1,5 +1,5 @@
-"""The clusters of bench/control-plane: three nodes each of outrider's control plane and of Debian's etcd-server, on
-loopback."""
+"""The clusters of bench/control-plane: three nodes each of outrider's control plane and of Debian's
+etcd-server, on loopback."""
 
 import contextlib
 import errno

@@ -153,7 +153,8 @@ def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
 
 def test_the_canary_gets_about_a_tenth():
     with apps("stable", "canary") as (stable, canary):
-        text = configuration("traffic-splitting", {':3000"': f':{stable.port}"', ':3001"': f':{canary.port}"'})
+        text = configuration("traffic-splitting",
+                             {':3000"': f':{stable.port}"', ':3001"': f':{canary.port}"'})
         with running(text) as sidecar, sidecar.client() as client:
             served = collections.Counter(client.request(request_bytes()).one("x-app") for _ in range(500))
     # The bounds are six standard deviations from the mean.

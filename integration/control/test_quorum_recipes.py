@@ -182,7 +182,8 @@ def test_move_a_node_and_add_one(machines, new_machine):
 
 
 def test_move_the_only_node(new_machine):
-    recipe, old, new = Section("control-plane-nodes", "Move a node to a new address"), new_machine(3), new_machine(9)
+    recipe = Section("control-plane-nodes", "Move a node to a new address")
+    old, new = new_machine(3), new_machine(9)
     for machine in old, new:
         machine.control.update(name="core-2", peers={"core-2": f"{machine.address}:2380"})
     start_all(old)

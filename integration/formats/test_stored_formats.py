@@ -93,7 +93,8 @@ def assert_is_receipt(response):
     assert (response.status, response.one("location"), response.body) == (201, b"/payments/1", RECEIPT)
 
 
-@pytest.mark.parametrize("stored, alert", [("0.4", "store_unavailable keys"), ("0.5", "store_schema_outdated keys")],
+@pytest.mark.parametrize("stored, alert",
+                         [("0.4", "store_unavailable keys"), ("0.5", "store_schema_outdated keys")],
                          indirect=["stored"])
 def test_an_earlier_schema_serves_keys_with_an_alert_until_it_is_replaced(stored, alert):
     def alerts():

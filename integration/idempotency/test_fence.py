@@ -209,7 +209,8 @@ def test_an_early_mark_raises_an_alert_and_only_a_2xx_makes_its_key_done(postgre
 
 
 @pytest.mark.needs("curl")
-@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE], ids=["plain", "reject", "exactly-once"])
+@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE],
+                         ids=["plain", "reject", "exactly-once"])
 def test_no_upstream_gets_a_clients_claim(postgres, serve, idempotency):
     fenced = idempotency is FENCE
     with ScriptedUpstream(books(postgres, status(201)) if fenced else status(201)) as upstream:

@@ -31,7 +31,8 @@ def print_config(*options):
 
 @pytest.mark.parametrize("options, expected", [
     ("", []), ("--exactly-once=false", []), ("--exactly-once", ["all"]), ("--exactly-once=true", ["all"]),
-    ("--exactly-once=/a", ["/a"]), ("--exactly-once /a /b", ["/a", "/b"]), ("--exactly-once /a --exactly-once /b", ["/a", "/b"])])
+    ("--exactly-once=/a", ["/a"]), ("--exactly-once /a /b", ["/a", "/b"]),
+    ("--exactly-once /a --exactly-once /b", ["/a", "/b"])])
 def test_the_option_takes_paths_and_warns_without_one(options, expected):
     result = print_config(*options.split())
     fenced = [one for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]

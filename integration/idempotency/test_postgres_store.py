@@ -186,7 +186,8 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
     def script(exchange):
         marks(server, gates[exchange.request.one("idempotency-key").decode()])(exchange)
 
-    with sidecar_on(server.url(), script, {"on_unknown": "exactly-once"}, store=ONE_BATCH_AT_A_TIME) as sidecar, \
+    keys = {"on_unknown": "exactly-once"}
+    with sidecar_on(server.url(), script, keys, store=ONE_BATCH_AT_A_TIME) as sidecar, \
             contextlib.ExitStack() as stack:
         clients = [stack.enter_context(posted(sidecar, key)) for key in gates]
         wait_until(lambda: all(gate.waiting for gate in gates.values()), DEADLINE, "the marks")

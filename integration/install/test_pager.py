@@ -137,15 +137,18 @@ OUTAGES = {
     "cold standbys lose all wrappers":
         ("ServiceDown", 5, 3 * [Replica(unready=LASTING, alerts={"no_leader": LASTING})]),
 
-    "the certificate expires": ("MostReplicasFail", 6, 2 * [Replica(0, alerts={"tls_certificate_unusable": LASTING})]),
+    "the certificate expires":
+        ("MostReplicasFail", 6, 2 * [Replica(0, alerts={"tls_certificate_unusable": LASTING})]),
     "payments are 0.1 %, and the store is down":
         ("MostReplicasFail", 6, [Replica(500, fails=one_every(2), alerts={"store_unavailable": LASTING})]),
     "an idle group loses its majority":
         ("MostReplicasFail", 6, [Replica(0, alerts={"no_leader": LASTING})] + 2 * [DEAD_SIDECAR]),
 
     "the store is down, and a payment is forwarded":
-        ("DuplicateExecutionPossible", 1, [Replica(alerts={"store_unavailable": first(0.5), "requests_unprotected": first(2)})]),
-    "a handler does not mark": ("DuplicateExecutionPossible", 1, [Replica(alerts={"exactly_once_mark_missing": first(1)}), WELL]),
+        ("DuplicateExecutionPossible", 1,
+         [Replica(alerts={"store_unavailable": first(0.5), "requests_unprotected": first(2)})]),
+    "a handler does not mark":
+        ("DuplicateExecutionPossible", 1, [Replica(alerts={"exactly_once_mark_missing": first(1)}), WELL]),
 
     "the quorum has no leader": ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
     "all nodes of the quorum are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
@@ -168,14 +171,16 @@ CALM = {
     "clients leave event streams or long polls": [Replica(abandoned=per_minute(20))],
     "clients leave streams, and two requests fail": [Replica(abandoned=per_minute(20), fails=TWO)],
 
-    "PostgreSQL restarts or stalls": [Replica(0, fails=burst(10), alerts={"store_unavailable": first(0.5)}), Replica(0)],
+    "PostgreSQL restarts or stalls":
+        [Replica(0, fails=burst(10), alerts={"store_unavailable": first(0.5)}), Replica(0)],
     "PostgreSQL fails over for 90 s":
         2 * [Replica(fails=per_minute(10, first(1.5)), alerts={"store_unavailable": first(1.5)})],
     "PostgreSQL stalls for two minutes, and clients give up": 2 * [hung(60, per_minute(60, first(2)))],
     "a deploy of 100 s": [Replica(absent=after(2)), Replica(absent=BEFORE, unready=first(2))],
     "the only replica restarts for 100 s": [Replica(unready=first(2), fails=burst(3))],
     "scale to zero": [Replica(dead=first(0.5), absent=after(0.5))],
-    "one application of two is dead": [Replica(unready=LASTING, alerts={"endpoints_unusable": LASTING}), WELL],
+    "one application of two is dead":
+        [Replica(unready=LASTING, alerts={"endpoints_unusable": LASTING}), WELL],
     "one sidecar of two is dead": [DEAD_SIDECAR, WELL],
     "a new replica starts late":
         [Replica(absent=BEFORE, unready=first(6), alerts={"endpoints_unusable": first(6)}), WELL],
@@ -187,12 +192,14 @@ CALM = {
     "the leader changes": 3 * [Replica(alerts={"no_leader": first(0.5)})],
     "one node of the quorum is cut off": [Node(leaderless=LASTING), Node(), Node()],
 
-    "six plain requests to an idle TLS port": [Replica(0, alerts={"tls_handshakes_failing": minute_after(TWO)})],
+    "six plain requests to an idle TLS port":
+        [Replica(0, alerts={"tls_handshakes_failing": minute_after(TWO)})],
     "a scanner stays at an idle TLS port": [Replica(0, alerts={"tls_handshakes_failing": LASTING})],
     "favicons": [Replica(refuses=one_every(2), route="")],
     "a scanner of paths on an idle service": [Replica(0, refuses=per_minute(12), route="")],
     "a stranger posts without a key": [Replica(0, refuses=per_minute(12), route="pay")],
-    "anonymous requests follow a deploy": [Replica(alerts={"content_deduplication_ineffective": LASTING}), WELL],
+    "anonymous requests follow a deploy":
+        [Replica(alerts={"content_deduplication_ineffective": LASTING}), WELL],
     "a stranger causes evictions": [Replica(alerts={"slow_clients_evicted": LASTING})],
     "one client hits its rate limit": [Replica(refuses=per_minute(20))],
 
@@ -201,7 +208,8 @@ CALM = {
     "LIMIT: two services share a job, and one is dead": [DEAD_APPLICATION, WELL],
     "LIMIT: quiet and hung, but probes succeed": [Replica(8, abandoned=per_minute(2))],
     "LIMIT: all fail, one request in five minutes": [Replica(0, fails=one_every(5))],
-    "LIMIT: all clients distrust a valid certificate": [Replica(0, alerts={"tls_handshakes_failing": LASTING})],
+    "LIMIT: all clients distrust a valid certificate":
+        [Replica(0, alerts={"tls_handshakes_failing": LASTING})],
     "LIMIT: every request gets a 4xx from the sidecar": [Replica(refuses=per_minute(60))],
     "LIMIT: all pods are gone": [Replica(absent=LASTING)],
 }

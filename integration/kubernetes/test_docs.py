@@ -198,7 +198,7 @@ def test_three_replicas_replay_each_payment_after_each_step(images, cluster_name
                 assert {key: reader.transfer(address, key) for key in receipts} == receipts, title
                 assert cluster_namespace.fetch(*address, "/accounts/2") == booked, title
             if title != "Add the sidecar to a Deployment":
-                assert cluster_namespace.fetch(*addresses[0], "/pay", "POST")[0] == 400, "`exactly-once` needs a key"
+                assert cluster_namespace.fetch(*addresses[0], "/pay", "POST")[0] == 400, "a key is required"
 
 
 def test_the_manifests_work_with_only_ipv6(tmp_path_factory):

@@ -37,7 +37,8 @@ def assert_whole(namespace, shell):
 
 
 def test_recover_from_a_lost_volume(cluster_namespace, shell):
-    namespace, recipe = cluster_namespace, Section("control-plane-nodes", "Replace a lost volume on Kubernetes")
+    namespace = cluster_namespace
+    recipe = Section("control-plane-nodes", "Replace a lost volume on Kubernetes")
     path, (join,) = namespace.path("configmaps", "outrider-control"), recipe.settings
     file = namespace.server.get(path)["data"]["control.toml"]
     namespace.server.patch(path, {"data": {"control.toml": file.replace("[control]", f"[control]\n{join}")}})

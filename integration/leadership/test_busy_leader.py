@@ -98,7 +98,8 @@ def test_a_payment_finishes_and_later_ones_wait_for_the_next_leader(on_unknown, 
 ])
 def test_handover_stops_waiting_for_a_frozen_service(keyed, settings):
     with hanging_leader(key() if keyed else [], **settings) as (leader, follower, client):
-        wait_until(lambda: leader.json("/leader/ledger")["state"] == "ineligible", DEADLINE / 2, "the release")
+        wait_until(lambda: leader.json("/leader/ledger")["state"] == "ineligible", DEADLINE / 2,
+                   "the release")
         assert follower.get("/", method="POST", body=b"later").status == 200
 
 
@@ -174,7 +175,8 @@ def test_long_poll_does_not_hold_writes_while_no_member_may_lead():
                 say_503(other)
             wait_until(lambda: may_lead(leader) == {leader.member})
             say_503(leader)
-            wait_until(lambda: leader.json("/leader/ledger")["state"] == "ineligible", DEADLINE / 2, "the release")
+            wait_until(lambda: leader.json("/leader/ledger")["state"] == "ineligible", DEADLINE / 2,
+                       "the release")
             assert append(others[0], b"refused").status == 503
 
 

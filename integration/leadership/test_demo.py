@@ -127,7 +127,8 @@ def test_ports_in_use_and_user_environment_do_not_break_the_demo(tmp_path):
     variables = {"PORT": "x", "APP": "x", "OUTRIDER_SOCKET": "/none/admin.sock", "OUTRIDER_CACERT": "/none"}
     with socket.create_server(("127.0.0.1", 0)) as other_program:
         taken = other_program.getsockname()[1]
-        with running_demo(tmp_path, "--skip-scenarios", *port_options(taken, taken, taken), **variables) as demo:
+        with running_demo(tmp_path, "--skip-scenarios", *port_options(taken, taken, taken),
+                          **variables) as demo:
             demo.read_until(LAST_LINE)
             assert f":{taken}/" not in demo.said
             assert [bool(get(page)) for page in demo.pages()] == [True, True]

@@ -26,7 +26,8 @@ def group():
 def test_each_member_lists_the_leader(group):
     leader = settle(group)[0]
     for sidecar in group.sidecars:
-        wait_until(lambda: "ineligible" not in ctl(sidecar, "list").stdout, what="the end of the member's start")
+        wait_until(lambda: "ineligible" not in ctl(sidecar, "list").stdout,
+                   what="the end of the member's start")
         heading, row = wait_until(lambda at=sidecar: "ledger-" in (out := ctl(at, "list").stdout)
                                   and out).splitlines()
         assert heading.split() == ["GROUP", "LEADER", "TOKEN", "SINCE", "LEASE", "THIS", "MEMBER"]

@@ -287,7 +287,8 @@ def test_a_member_without_a_route_does_not_lead_members_that_have_one(quorum):
     for sidecar in routed:
         sidecar.ledger.healthy = False
     with group:
-        wait_until(lambda: view(voter)["state"] == "ineligible" and "has none" in view(voter).get("detail", ""))
+        wait_until(lambda: view(voter)["state"] == "ineligible"
+                   and "has none" in view(voter).get("detail", ""))
         clock.sleep(LEASE / 2)  # the voter must not become the leader, although there is none
         assert not view(voter)["leads"]
         routed[0].ledger.healthy = True

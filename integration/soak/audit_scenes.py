@@ -58,7 +58,8 @@ class Scene(collections.namedtuple("Scene", "store on_unknown feature applicatio
         return " ".join(self)
 
     def is_valid(self):
-        if self.on_unknown == "exactly-once" and (self.store != "postgres" or self.feature in ("batch", "retry")):
+        can_mark = self.store == "postgres" and self.feature not in ("batch", "retry")
+        if self.on_unknown == "exactly-once" and not can_mark:
             return False
         if self.store == "log" and (self.feature == "leader" or self.fault == "store_away"):
             return False
@@ -119,7 +120,8 @@ class World(contextlib.ExitStack):
     def make_payers(self, ports):
         # A decline is no rejection if an earlier attempt may have taken effect, as with these two settings.
         resends = self.scene.on_unknown == "reexecute" or self.scene.feature == "retry"
-        return Payers(ports, RATE, repeats=True, two_callers=True, reencodes=self.scene.on_unknown == "exactly-once",
+        return Payers(ports, RATE, repeats=True, two_callers=True,
+                      reencodes=self.scene.on_unknown == "exactly-once",
                       corrects=not resends)
 
     def receipts(self):
@@ -355,7 +357,8 @@ FAULTS = {fault.__name__: fault for fault in
 
 
 def valid_scenes():
-    values = ("log", "redis", "postgres"), ("reject", "reexecute", "exactly-once"), FEATURES, audited_shop.SERVERS
+    policies = "reject", "reexecute", "exactly-once"
+    values = ("log", "redis", "postgres"), policies, FEATURES, audited_shop.SERVERS
     return [scene for scene in map(Scene._make, itertools.product(*values, FAULTS)) if scene.is_valid()]
 
 

@@ -82,7 +82,8 @@ def test_the_scenarios_cover_each_valid_pair():
 @pytest.mark.realtime
 @pytest.mark.needs("gunicorn", "node")
 @pytest.mark.parametrize("scene", ["log reject plain sync kill_replica", "redis reject leader threads lock",
-                                   "log reject batch threads sigterm", "postgres exactly-once http2 node sigterm",
+                                   "log reject batch threads sigterm",
+                                   "postgres exactly-once http2 node sigterm",
                                    "log reject plain threads kill_after_commit"])
 def test_a_scenario_passes_the_audit(scene, report):
     summary, violations = play(Scene(*scene.split()))

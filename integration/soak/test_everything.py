@@ -42,7 +42,8 @@ pytestmark = [pytest.mark.sanitized, pytest.mark.realtime, pytest.mark.threads]
 
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 HEALTH = {"kind": "tcp", "interval": "2s", "timeout": "2s"}
-GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "memory_budget_used_bytes", "memory_budget_sockets")
+GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "memory_budget_used_bytes",
+          "memory_budget_sockets")
 BUFFERS = ["0B", "0B", "32KiB", "1MiB"]
 USUAL, UNUSUAL = ["keyed", "keyed", "plain", "safe"], ["early/200", "early/413", "events/safe"]
 # If an HTTP/2 upstream connection's last request was canceled, the connection stays assigned to its client,

@@ -50,7 +50,8 @@ def test_each_payment_ends(fault, on_unknown, report):
         survivor = next(sidecar for sidecar in world.sidecars if sidecar.alive())
         violations = audit(payments, audited_shop.receipts_of(world.postgres),
                            audited_shop.executions_of(one.shop for one in world.replicas), world.faults,
-                           audited_shop.listed_for_operator(survivor), exactly_once=on_unknown == "exactly-once")
+                           audited_shop.listed_for_operator(survivor),
+                           exactly_once=on_unknown == "exactly-once")
     unserved = sum(payment.served is None for payment in payments)
     report.append(f"{fault.__name__}, {on_unknown}: {len(payments)} payments, {unserved} not served")
     assert not violations, violations[0]

@@ -157,7 +157,8 @@ class World(contextlib.ExitStack):
         node = self.nodes[int(key) % 2] if store == "log" else rng.choice(self.nodes)
         padding = random.Random(key).choice([0] * 8 + [70_000])
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
-        fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode in ("reject", "exactly-once"))
+        has_key = mode in ("reject", "exactly-once")
+        fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * has_key
         # Another write by the same user would release the key. So with the `log` store, each user has only
         # one operation.
         if (store, mode) == ("log", "content"):

@@ -54,4 +54,5 @@ def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
         assert set(payments) == {"ok"}
         assert is_sanitized() or max(samples) < overload.LIMIT_MIB * MIB
         assert metrics.sum("outrider_invariant_failures_total") == 0
-        wait_until(lambda: scrape(sidecar).value("outrider_memory_budget_used_bytes") == 0, what="an empty budget")
+        wait_until(lambda: scrape(sidecar).value("outrider_memory_budget_used_bytes") == 0,
+                   what="an empty budget")

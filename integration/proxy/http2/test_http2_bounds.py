@@ -337,7 +337,8 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
         client.fence()
     assert {one.status for client in clients for one in client.streams.values() if one.heads} == {503}
     assert clients[-1].settings[f.INITIAL_WINDOW_SIZE] == 4096, "these clients ignore their narrow windows"
-    assert scene.saw("no_memory") and scrape(scene.sidecar).value("outrider_memory_budget_used_bytes") <= 112 << 20
+    assert scene.saw("no_memory")
+    assert scrape(scene.sidecar).value("outrider_memory_budget_used_bytes") <= 112 << 20
     slow = scene.client(stream_window=1)
     slow.request()
     wait_until(lambda: slow.send(f.window(1, 1)) and slow.fence() or slow.streams[1].over, 20)

@@ -61,7 +61,8 @@ def open_streams(client, count, *arguments, end=True, **options):
 def assert_all_is_released(sidecar, clients):
     for client in clients:
         client.sock.close()
-    wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") == metric(sidecar, "memory_budget_sockets") == 0, 20)
+    wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") == 0
+               and metric(sidecar, "memory_budget_sockets") == 0, 20)
 
 
 @pytest.mark.parametrize("workers", [1, 2])
@@ -471,7 +472,8 @@ def test_an_upload_that_waits_for_a_slow_service_is_not_stalled(start, stack):
 
 
 def wait_for_sockets(sidecar, count):
-    wait_until(lambda: scrape(sidecar).sum("outrider_memory_budget_sockets") == count, what=f"{count} held sockets")
+    wait_until(lambda: scrape(sidecar).sum("outrider_memory_budget_sockets") == count,
+               what=f"{count} held sockets")
 
 
 def test_an_idle_pipelined_connection_is_not_held(stack):

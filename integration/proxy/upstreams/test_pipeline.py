@@ -1,4 +1,4 @@
-"""Tests pipelined connections to an upstream ([cluster.pipelining]): which requests are pipelined, in which
+"""Tests pipelined connections to an upstream: which requests are pipelined, in which
 order, and what happens when a connection breaks.
 
 The upstreams respond in order, a few milliseconds after each request arrives, so that requests queue up.
@@ -200,7 +200,7 @@ def test_many_requests_share_a_socket_and_each_gets_its_own_response():
     with pipelining(upstream, 200) as (sidecar, clients):
         wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
-        assert endpoint["pipelined_connections"] >= 1 and "pipeline_depth" in endpoint and "stalls" in endpoint
+        assert endpoint["pipelined_connections"] >= 1 and {"pipeline_depth", "stalls"} <= endpoint.keys()
         assert "pooled_because" not in endpoint
     assert set(clients.statuses) == {200}
 
@@ -388,8 +388,8 @@ def test_reloads_and_the_end_lose_nothing():
         # switch to pooled connections
         status, _ = sidecar.reload(route(cluster="app") + cluster("app", upstream.port))
         assert status == 200
-        wait_until(lambda: "pipelined_connections" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20,
-                   "pooled")
+        wait_until(lambda: "pipelined_connections"
+                   not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20, "pooled")
         wait_until(lambda: counted(sidecar, "pipeline_depth") == 0, 10, "the last answers")
         before = clients.responses
         wait_until(lambda: clients.responses > before + 100, 20, "answers from the pool")

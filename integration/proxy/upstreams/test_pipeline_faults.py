@@ -104,7 +104,8 @@ def test_a_response_out_of_order_reaches_no_client_and_ends_pipelining():
         with contextlib.ExitStack() as stack:
             assert all(ask(stack.enter_context(sidecar.client())).status == 200 for _ in range(6))
         assert counted(sidecar, "pipeline_requests_total") == before
-        assert "out of order" in why_pooled(sidecar, upstream) and alerts(sidecar) == ["pipelining_out_of_order app"]
+        assert "out of order" in why_pooled(sidecar, upstream)
+        assert alerts(sidecar) == ["pipelining_out_of_order app"]
 
         assert sidecar.reload(pipelined(upstream.port, mode="pooled"))[0] == 200
         assert alerts(sidecar) == []
