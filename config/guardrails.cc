@@ -167,7 +167,7 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     if (contains(before.methods, method) && !contains(after.methods, method))
         return "loses the stored idempotency keys of one of its methods";
     if (after.key_window() < before.key_window())
-        return "expires its idempotency keys sooner, because its window is shorter";
+        return "expires its idempotency keys sooner, because its TTL is shorter";
     if (after.on_unknown == OnUnknown::kReexecute && before.on_unknown != after.on_unknown)
         return "no longer blocks retries after an unknown outcome, because on_unknown is \"reexecute\"";
     return {};

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "config/rules/rules.h"
+#include "config/text/field_reader.h"
 
 namespace outrider::config {
 namespace {
@@ -83,15 +84,28 @@ void apply_limit_rules(TableReader& table, LimitSettings& settings) {
     }
 }
 
-// Warns about settings of pipelining in a table without `mode`. With an explicit mode there is no warning, so
-// that a user can switch modes by changing one word.
-void check_channel(TableReader& table, const ChannelSettings& settings) {
-    if (table.has("mode")) return;
-    constexpr const char* kWithoutEffect = "has no effect without mode = \"pipelined\"";
-    const ChannelSettings defaults;
-    if (settings.connections != defaults.connections) table.warning("connections", kWithoutEffect);
-    if (settings.depth != defaults.depth) table.warning("depth", kWithoutEffect);
-    if (settings.stall_timeout != defaults.stall_timeout) table.warning("stall_timeout", kWithoutEffect);
+// Reads [cluster.channel], which 0.9 had instead of [cluster.pipelining]. It cannot be an alias, because its
+// presence alone left pipelining off, and some servers mix up pipelined responses.
+void read_deprecated_channel(TableReader& cluster, ClusterSettings& settings) {
+    std::optional<TableReader> table = cluster.table("channel");
+    if (!table) return;
+    ChannelSettings values;
+    FieldReader fields(*table);
+    describe(fields, values);
+    const std::vector<std::string> modes{"pooled", "pipelined"};
+    const std::optional<std::size_t> mode = table->word_index("mode", modes);
+    table->finish();
+
+    if (cluster.has("pipelining")) {
+        cluster.error("pipelining", "is also set under its old name 'channel'; remove one");
+    } else if (mode && modes[*mode] == "pipelined") {
+        settings.channel = values;
+        cluster.warning("channel", deprecation_warning("channel", "[cluster.pipelining] without `mode`"));
+    } else {
+        cluster.warning("channel",
+                        "'channel' is deprecated, and has no effect without mode = \"pipelined\"; "
+                        "delete it. Its replacement, [cluster.pipelining], turns pipelining on");
+    }
 }
 
 void check_panic(TableReader& cluster, const ClusterSettings& settings) {
@@ -117,10 +131,10 @@ void apply_rules(TableReader& table, ClusterSettings& settings) {
     if (TableReader* health = table.child("health"))
         apply_health_rules(*health, *settings.health, settings.endpoints);
     if (TableReader* limits = table.child("limits")) apply_limit_rules(*limits, settings.limits);
-    if (TableReader* channel = table.child("channel")) check_channel(*channel, settings.channel);
+    read_deprecated_channel(table, settings);
     check_panic(table, settings);
-    if (settings.protocol == Protocol::kHttp2 && settings.channel.mode == ChannelMode::kPipelined) {
-        table.error("protocol", "HTTP/2 already multiplexes requests; remove channel.mode = \"pipelined\"");
+    if (settings.protocol == Protocol::kHttp2 && settings.channel) {
+        table.error("protocol", "HTTP/2 already multiplexes requests; turn pipelining off");
     }
 }
 

@@ -8,9 +8,6 @@ constexpr Choice<HealthKind> kHealthKinds[] = {
 
 constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll}, {"shared", Prober::kEmergentLeader}};
 
-constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::kPooled},
-                                                 {"pipelined", ChannelMode::kPipelined}};
-
 constexpr Choice<BalancerKind> kBalances[] = {{"round-robin", BalancerKind::kRoundRobin},
                                               {"least-request", BalancerKind::kLeastRequest},
                                               {"maglev", BalancerKind::kMaglev}};
@@ -128,9 +125,6 @@ void describe(FieldVisitor& v, LimitSettings& s) {
 }
 
 void describe(FieldVisitor& v, ChannelSettings& s) {
-    v.field("mode", s.mode, kChannelModes,
-            {.doc = "With `pooled`, each in-flight request has its own connection. With `pipelined`, "
-                    "requests share connections."});
     v.field("connections", s.connections, {1, 64},
             {.doc = "The number of pipelined connections. With more, requests block each other less, but "
                     "pipelining saves less. With 1, the endpoint gets all pipelined requests in a single "
@@ -251,10 +245,11 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
     v.table("limits", s.limits,
             {.doc = "The [circuit breaker limits](config-cluster.md#circuit-breaker-limits-limits) on the "
                     "cluster's load."});
-    v.table(
-        "channel", s.channel,
-        {.doc = "Configures [pipelining](config-cluster.md#pipelining-pipelining), in which requests share "
-                "connections to an endpoint."});
+    v.optional_table(
+        "pipelining", s.channel,
+        {.doc = "Enables [pipelining](config-cluster.md#pipelining-pipelining), in which requests "
+                "share connections to an endpoint."});
+    v.deprecated("channel");
 }
 
 }  // namespace outrider::config

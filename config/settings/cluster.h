@@ -65,12 +65,9 @@ struct LimitSettings {
 
 void describe(FieldVisitor& v, LimitSettings& s);
 
-enum class ChannelMode : std::uint8_t { kPooled, kPipelined };
-
 // Holds [cluster.pipelining], which turns on HTTP/1.1 pipelining. The numbers apply to each pair of a worker
 // and an endpoint.
 struct ChannelSettings {
-    ChannelMode mode = ChannelMode::kPooled;
     std::uint32_t connections = 2;
     std::uint32_t depth = 64;
     Duration stall_timeout = 1s;
@@ -105,7 +102,7 @@ struct ClusterSettings {
     std::optional<HealthSettings> health;
     std::optional<OutlierSettings> outlier;
     LimitSettings limits;
-    ChannelSettings channel;
+    std::optional<ChannelSettings> channel;
     Protocol protocol = Protocol::kHttp1;
     Reuse reuse = Reuse::kAuto;
     std::uint32_t panic_percent = 0;

@@ -47,6 +47,11 @@ std::vector<std::string> settings_under(const std::string& header, const KeyInde
 
 }  // namespace
 
+std::string deprecation_warning(std::string_view old_spelling, std::string_view replacement) {
+    return in_quotes(old_spelling) + " is deprecated; write " + std::string(replacement) +
+           " once no sidecar runs 0.9";
+}
+
 TableReader::TableReader(ReadContext& context, const Value& table, std::string path)
     : context_(context), table_(&table), path_(std::move(path)), asked_(table.members.size()) {
     require(table.kind == Value::Kind::kTable, "a TableReader reads a table");
@@ -60,14 +65,32 @@ std::string TableReader::path_of(std::string_view key) const {
 
 const Member* TableReader::find(std::string_view key) {
     if (known_.empty() || known_.back() != key) known_.emplace_back(key);
+    const std::string_view old_name = deprecated_name_of(path_, key);
+    const Member* found = nullptr;
     for (std::size_t i = 0; i < asked_.size(); ++i) {
         const Member& member = table_->members[i];
-        if (member.key != key) continue;
-        if (!asked_[i]) context_.diagnostics.locate(path_of(key), member.value.at);
+        const bool is_old = !old_name.empty() && member.key == old_name;
+        if (member.key != key && !is_old) continue;
+
+        // A key is looked up several times, but must be reported only once.
+        if (!asked_[i]) {
+            context_.diagnostics.locate(path_of(key), member.value.at);
+            if (is_old)
+                context_.diagnostics.warning(member.at, path_of(old_name),
+                                             deprecation_warning(old_name, in_quotes(key)));
+            if (found != nullptr)
+                error(key, "is also set under its old name " + in_quotes(old_name) + "; remove one");
+        }
         asked_[i] = true;
-        return &member;
+        found = &member;
+        if (old_name.empty()) break;
     }
-    return nullptr;
+    return found;
+}
+
+void TableReader::accept_deprecated(std::string_view key) {
+    find(key);
+    known_.pop_back();
 }
 
 bool TableReader::has(std::string_view key) {

@@ -139,7 +139,7 @@ Judge::CanaryResult Judge::evaluate(Instant now, const std::map<std::string, Cou
 Judge::CanaryResult Judge::conclude() {
     if (result_ == CanaryResult::kTooFew) {
         reason_ = fmt::format(
-            "the canaries had too few requests: {} of {} after three times the --canary-duration duration. "
+            "the canaries had too few requests: {} of {} after three times the canary duration. "
             "Use a longer --canary-duration or more canaries, or --now for a low-traffic service",
             canaries_.all.requests, kRequestsMin);
         result_ = CanaryResult::kBad;
@@ -149,8 +149,8 @@ Judge::CanaryResult Judge::conclude() {
     if (worst_route_.evidence >= RouteJudge::Evidence::kStrong) {
         result_ = fail_trial(worst_route_.text);
     } else if (suspect_rounds_ > kStreak) {
-        result_ = fail_trial(
-            "the canaries still look worse than the others after three times the --canary-duration duration");
+        result_ =
+            fail_trial("the canaries still look worse than the others after three times the canary duration");
     } else if (suspect_rounds_ == 0) {
         return CanaryResult::kGood;
     }

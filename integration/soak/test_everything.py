@@ -143,7 +143,7 @@ class Member(Node):
                 + cluster("early", host + ":${EARLY}", health=HEALTH, protocol="http2", reuse=reuse,
                           idle_timeout=pick(IDLE))
                 + cluster("http1", host + ":${HTTP1}", reuse=reuse,
-                          health=HEALTH, channel={"mode": pick(["pooled", "pipelined"])})
+                          health=HEALTH, **pick([{}, {"pipelining": {}}]))
                 + cluster("http2", host + ":${HTTP2}", health=HEALTH, protocol="http2", reuse=reuse,
                           idle_timeout=pick(IDLE)))
 

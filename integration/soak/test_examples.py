@@ -20,7 +20,7 @@ from harness.sidecar import Sidecar, request_bytes
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("gunicorn")]
 
 EXAMPLES = pathlib.Path(__file__).parents[2] / "examples"
-OPTIONS = {"retry", "rate_limit", "limits", "batch", "channel"}
+OPTIONS = {"retry", "rate_limit", "limits", "batch", "pipelining"}
 # Each scenario names a file, a listener, a method, a host and a path.
 SCENES = [("resilient", "inbound", "GET", "shop", "/accounts/1"),
           ("resilient", "inbound", "POST", "shop", "/transfers"),

@@ -71,7 +71,7 @@ void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const st
 
 void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cluster,
                       const std::vector<EndpointStatus>& statuses) {
-    if (cluster.channel.mode != config::ChannelMode::kPipelined) return;
+    if (!cluster.channel) return;
     std::vector<std::string> details;
     for (const EndpointStatus& status : statuses) {
         if (status.reorders && details.size() < kDetailsMax)
@@ -81,7 +81,7 @@ void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cl
     out.push_back(
         {.id = {"pipelining_out_of_order", cluster.name},
          .what = "Cluster " + cluster.name + ": an endpoint responded to pipelined requests out of order",
-         .action = "Set channel.mode = \"pooled\". Outrider withheld that response, but a response "
+         .action = "Turn pipelining off. Outrider withheld that response, but a response "
                    "without X-Request-Id would reach the wrong client.",
          .details = std::move(details)});
 }

@@ -56,7 +56,7 @@ class StoreMonitor {
 // Formats a duration with one unit, rounded down, as in "5 hours".
 std::string rough_duration(Duration duration);
 
-// Returns a text such as "at this rate the store is full in 5 hours; it needs 19 GB for its window".
+// Returns a text such as "at this rate the store is full in 5 hours; it needs 19 GB for its TTL".
 std::string forecast_text(const idempotency::Shortage& shortage);
 
 // Builds one store's element of /idempotency.

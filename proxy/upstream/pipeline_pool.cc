@@ -66,9 +66,8 @@ bool is_pipelinable(const http::RequestHead& head) {
 http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                         const http::RequestHead& head, PipelineUser user, RequestTag tag,
                                         PipelineGroup& group) {
-    if (context_.settings.channel.mode != config::ChannelMode::kPipelined || context_.retired ||
-        endpoint->removed() || !is_pipelinable(head) || reorders(*endpoint) ||
-        !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
+    if (!context_.settings.channel || context_.retired || endpoint->removed() || !is_pipelinable(head) ||
+        reorders(*endpoint) || !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
         return nullptr;
     if (!may_share(user)) {
         ++endpoint->pipelines.kept_apart;
@@ -103,14 +102,14 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
 // the pipelines that are not open yet. One more slot is kept free, because the cluster admits no request
 // without one.
 bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
-    const std::size_t wanted = context_.settings.channel.connections;
+    const std::size_t wanted = limits().connections;
     const std::size_t unopened = wanted - std::min(wanted, endpoint.pipelines.connections.size());
     return context_.slots_used + unopened + 1 < std::size_t{context_.slots_max} + endpoint.http1.idle_count;
 }
 
 void PipelinePool::record(Endpoint& endpoint, PipelineSpeed::Measurement measurement) {
     // The counter no longer exists if a reload has switched the cluster to pooled connections.
-    if (context_.settings.channel.mode != config::ChannelMode::kPipelined) return;
+    if (!context_.settings.channel) return;
     measurement.unanswered_share =
         static_cast<double>(endpoint.http1.unproven) / std::max(endpoint.connections, 1U);
     const auto verdict = endpoint.pipelines.speed.record(measurement, context_.loop.now());
@@ -154,7 +153,7 @@ UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUs
 bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const {
     // An endpoint that had fallen back to pooled connections gets only one connection, to test whether
     // pipelining works again.
-    const std::size_t max = endpoint.pipelines.support.unfit() ? 1 : context_.settings.channel.connections;
+    const std::size_t max = endpoint.pipelines.support.unfit() ? 1 : limits().connections;
     // The last slot is reserved for requests that cannot be pipelined.
     return endpoint.may_connect() && active < max && context_.slots_used + 1 < context_.slots_max &&
            context_.loop.now() >= endpoint.pipelines.open_after;
@@ -168,7 +167,7 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     if (pipelines.support.unfit()) retire(*endpoint);
 
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
-                                            settings.channel.depth);
+                                            limits().depth);
     connection->cluster = Ref<RefCounted>(&context_.cluster);
     connection->endpoint = endpoint;
     connection->budget = &context_.loop.budget();
@@ -183,7 +182,7 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
                      {.connect = settings.connect_timeout,
                       .read = settings.read_timeout_or_default(),
                       .idle = settings.idle_timeout,
-                      .stall = settings.channel.stall_timeout},
+                      .stall = limits().stall_timeout},
                      endpoint->address.tls);
     return *connection;
 }

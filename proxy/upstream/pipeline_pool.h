@@ -57,9 +57,14 @@ class PipelinePool final : private PipelineOwner {
         return !got_cookie;
     }
 
+    // Connections and their requests can outlive a reload that turns pipelining off.
+    config::ChannelSettings limits() const {
+        return context_.settings.channel.value_or(config::ChannelSettings{});
+    }
+
     // With `connections = 1`, speeds are not compared. That setting guarantees a single order for all
     // requests, and a pooled request could overtake the others.
-    bool compares_speed() const { return context_.settings.channel.connections > 1; }
+    bool compares_speed() const { return limits().connections > 1; }
 
     bool has_room_in_pool(const Endpoint& endpoint) const;
     // Returns the connection that the request joins, which may be new. Returns null if none has capacity.

@@ -250,7 +250,7 @@ ClusterReport WorkerCluster::report() const {
     out.name = name();
     out.pending = pending_.size() + pending_.reserved();
     out.panic = picker_.panic();
-    out.pipelined = context_.settings.channel.mode == config::ChannelMode::kPipelined;
+    out.pipelined = context_.settings.channel.has_value();
     for (const Ref<Endpoint>& endpoint : all()) {
         const filters::EndpointLoad& load = picker_.load(*endpoint);
         out.endpoints.push_back(

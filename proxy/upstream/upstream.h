@@ -91,7 +91,7 @@ class WorkerCluster final : public ClusterCapacity {
                   std::string name);
 
     // Applies a snapshot's settings for the worker with the index `worker`. Connections stay open, but HTTP/2
-    // and pipelined ones retire if the timeouts or the channel change.
+    // and pipelined ones retire if the timeouts or the pipelining settings change.
     //
     // `clients_max` is the process's limit of client connections. It replaces an unset max_connections, so
     // that clients that pipeline cannot open any number of upstream connections.

@@ -48,11 +48,11 @@ TEST(ConfigPolicies, EmptyTablesGiveTheDefaultsOfTheStructs) {
     EXPECT_EQ(cluster_of(checking("")).health, HealthSettings{});
     EXPECT_EQ(cluster_of(with_cluster("outlier = {}")).outlier, OutlierSettings{});
     EXPECT_EQ(cluster_of(with_cluster("limits = {}")).limits, LimitSettings{});
-    EXPECT_EQ(cluster_of(with_cluster("channel = {}")).channel, ChannelSettings{});
+    EXPECT_EQ(cluster_of(with_cluster("pipelining = {}")).channel, ChannelSettings{});
     const RouteSettings plain = route_of(forwarding(""));
     EXPECT_FALSE(plain.retry || plain.rate_limit || plain.fault);
     const ClusterSettings cluster = cluster_of(with_cluster(""));
-    EXPECT_FALSE(cluster.health || cluster.outlier);
+    EXPECT_FALSE(cluster.health || cluster.outlier || cluster.channel);
 }
 
 TEST(ConfigPolicies, TheDefaultTimeoutOfACheckFollowsItsIntervalAndItsThreshold) {
@@ -135,7 +135,7 @@ stall_timeout = "250ms"
     EXPECT_EQ(cluster.health, health);
     EXPECT_EQ(cluster.outlier, (OutlierSettings{1, 1s, 10}));
     EXPECT_EQ(cluster.limits, (LimitSettings{4, 5, 6, 7s}));
-    EXPECT_EQ(cluster.channel, (ChannelSettings{ChannelMode::kPipelined, 1, 1024, 250ms}));
+    EXPECT_EQ(cluster.channel, (ChannelSettings{1, 1024, 250ms}));
     EXPECT_EQ(cluster.panic_percent, 30u);
 }
 
@@ -199,14 +199,6 @@ TEST(ConfigPolicies, ValuesOfRateLimit) {
     EXPECT_EQ(route_of(rate_limiting("rate = 100, burst = 7")).rate_limit->burst, 7u);
 }
 
-TEST(ConfigPolicies, RemovedConcurrencyTablePointsToMaxRequests) {
-    check(forwarding,
-          {{"concurrency = {}", "route[1].concurrency: unknown key; the adaptive concurrency limit"},
-           {"[route.concurrency]\nmax = 8", "set max_requests in [cluster.limits]"}});
-    EXPECT_THAT(lines_of(parse_text(forwarding("concurency = {}"))),
-                ElementsAre(testing::Not(HasSubstr("concurrency"))));
-}
-
 TEST(ConfigPolicies, ValuesOfFault) {
     check(forwarding, {{"fault = { percent = 0, abort = 503 }", ""},
                        {"fault = { percent = 101, abort = 503 }", "101 is out of range (0 to 100)"},
@@ -246,11 +238,10 @@ TEST(ConfigPolicies, ValuesOfOutlierAndLimits) {
                          {"limits = { max_pending = 0, max_requests = 0 }", ""},
                          {"limits = { max_connections = 1000001 }", "out of range (0 to 1000000)"},
                          {"limits = { hold = \"6m\" }", "6m is out of range (0s to 5m)"},
-                         {"channel = { connections = 0 }", "out of range (1 to 64)"},
-                         {"channel = { connections = 65 }", "out of range (1 to 64)"},
-                         {"channel = { depth = 1025 }", "out of range (1 to 1024)"},
-                         {"channel = { stall_timeout = \"0s\" }", "out of range (1ms to 1h)"},
-                         {"channel = { mode = \"pipeline\" }", "did you mean 'pipelined'?"},
+                         {"pipelining = { connections = 0 }", "out of range (1 to 64)"},
+                         {"pipelining = { connections = 65 }", "out of range (1 to 64)"},
+                         {"pipelining = { depth = 1025 }", "out of range (1 to 1024)"},
+                         {"pipelining = { stall_timeout = \"0s\" }", "out of range (1ms to 1h)"},
                          {"panic_percent = 101\noutlier = {}", "101 is out of range (0 to 100)"},
                          {"outliers = {}", "unknown key (did you mean 'outlier'?)"}});
 }
@@ -285,26 +276,20 @@ TEST(ConfigPolicies, SettingsThatNeedAClusterAreRefusedWithoutOne) {
 }
 
 TEST(ConfigPolicies, ContradictionsOnACluster) {
-    check(
-        with_cluster,
-        {{"health = { timeout = \"3s\" }", ""},
-         {"health = { kind = \"tcp\", path = \"/\" }", "health.path: has no effect with kind = \"tcp\""},
-         {"health = { kind = \"tcp\", host = \"a\" }", "health.host: has no effect with kind = \"tcp\""},
-         {"limits = { max_pending = 0, hold = \"1s\" }", "limits.hold: requires max_pending above 0"},
-         {"limits = { max_pending = 0, hold = \"0s\" }", ""},
-         {"channel = { connections = 4 }",
-          "warning: cluster[1].channel.connections: has no effect without mode = \"pipelined\""},
-         {"channel = { depth = 4 }", "warning: cluster[1].channel.depth: has no effect"},
-         {"channel = { stall_timeout = \"2s\" }", "warning: cluster[1].channel.stall_timeout: has no effect"},
-         {"channel = { mode = \"pooled\", connections = 4 }", ""},  // eases switching modes
-         {"channel = { mode = \"pipelined\", connections = 4 }", ""},
-         {"panic_percent = 50", "warning: cluster[1].panic_percent: has no effect"},
-         {"panic_percent = 0", ""},
-         {"panic_percent = 50\nhealth = {}", ""},
-         {"panic_percent = 50\noutlier = {}", ""},
-         {"panic_percent = 50\nhealth = {}\nlimits = { hold = \"1s\" }",
-          "warning: cluster[1].panic_percent: disables limits.hold"},
-         {"limits = { hold = \"5m\" }", ""}});
+    check(with_cluster,
+          {{"health = { timeout = \"3s\" }", ""},
+           {"health = { kind = \"tcp\", path = \"/\" }", "health.path: has no effect with kind = \"tcp\""},
+           {"health = { kind = \"tcp\", host = \"a\" }", "health.host: has no effect with kind = \"tcp\""},
+           {"limits = { max_pending = 0, hold = \"1s\" }", "limits.hold: requires max_pending above 0"},
+           {"limits = { max_pending = 0, hold = \"0s\" }", ""},
+           {"pipelining = {}\nprotocol = \"http2\"", "protocol: HTTP/2 already multiplexes requests"},
+           {"panic_percent = 50", "warning: cluster[1].panic_percent: has no effect"},
+           {"panic_percent = 0", ""},
+           {"panic_percent = 50\nhealth = {}", ""},
+           {"panic_percent = 50\noutlier = {}", ""},
+           {"panic_percent = 50\nhealth = {}\nlimits = { hold = \"1s\" }",
+            "warning: cluster[1].panic_percent: disables limits.hold"},
+           {"limits = { hold = \"5m\" }", ""}});
     const std::string shorter = with_cluster("limits = { hold = \"2m\" }");
     const std::string cluster = "cluster = \"app\"\n";
     std::string text = shorter;

@@ -156,8 +156,7 @@ def prove(sidecar):
 def pipelined(port, **keys):
     """Returns a configuration with pipelining. The long stall_timeout keeps a busy machine from causing a
     stall, and the tests of stalls override it."""
-    channel = {"mode": "pipelined", "stall_timeout": "1h", **keys}
-    return route(cluster="app") + cluster("app", port, channel=channel)
+    return route(cluster="app") + cluster("app", port, pipelining={"stall_timeout": "1h", **keys})
 
 
 def counted(sidecar, name):

@@ -25,6 +25,7 @@ STORE = toml_table("[store.keys]", {"kind": "memory"})
 POST = {"method": "POST", "body": b""}
 EVENTS = (b"HTTP/1.1 200 OK\r\nContent-Type: Text/Event-Stream; charset=utf-8\r\n"
           b"Transfer-Encoding: chunked\r\n\r\n9\r\ndata: 1\n\n\r\n")
+MODES = {"pooled": {}, "pipelined": {"pipelining": {}}}
 
 
 class Application(ScriptedUpstream):
@@ -115,7 +116,7 @@ def assert_refused(response):
 
 @pytest.mark.parametrize("mode", ["pooled", "pipelined"])
 def test_pause_and_restart_end_to_end(keep, app, send, mode):
-    sidecar = keep(Sidecar(keyed(app.port, limits={"hold": "0s"}, channel={"mode": mode}), workers=2))
+    sidecar = keep(Sidecar(keyed(app.port, limits={"hold": "0s"}, **MODES[mode]), workers=2))
     slow = send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     for _ in range(4):
@@ -170,7 +171,7 @@ def test_safe_requests_pass_held_ones_until_the_unsafe_ones_have_ended(keep, app
 
 @pytest.mark.parametrize("mode, http2", [("pooled", False), ("pooled", True), ("pipelined", False)])
 def test_long_polls_are_sent_again_and_keep_no_visitor_out(keep, app, send, mode, http2):
-    sidecar = keep(Sidecar(plain(app.port, limits={"max_pending": 1}, channel={"mode": mode}), workers=2))
+    sidecar = keep(Sidecar(plain(app.port, limits={"max_pending": 1}, **MODES[mode]), workers=2))
     polls = [keep(RawClient(sidecar.port, http2=http2)) for _ in range(2)]
     for count, poll in enumerate(polls, 1):
         poll.send(request_bytes("/slow"))

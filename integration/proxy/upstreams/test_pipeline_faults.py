@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from harness import clock
-from harness.sidecar import Sidecar, ask, request_bytes, wait_until
+from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.traffic.pipelining import (DiscardingUpstream, PipeliningUpstream, ReorderingUpstream, counted,
                                         pipelined, prove, send_together)
 from harness.traffic.resilience import Waiting, endpoint_of
@@ -107,7 +107,7 @@ def test_a_response_out_of_order_reaches_no_client_and_ends_pipelining():
         assert "out of order" in why_pooled(sidecar, upstream)
         assert alerts(sidecar) == ["pipelining_out_of_order app"]
 
-        assert sidecar.reload(pipelined(upstream.port, mode="pooled"))[0] == 200
+        assert sidecar.reload(route(cluster="app") + cluster("app", upstream.port))[0] == 200
         assert alerts(sidecar) == []
 
 

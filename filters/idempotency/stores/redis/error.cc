@@ -111,7 +111,7 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
         case RedisError::kMemoryFull:
             return redis +
                    " has reached its maxmemory and rejects new keys: raise it, or shorten the routes' "
-                   "window, but not below the time for which clients retry";
+                   "`ttl`, but not below the time for which clients retry";
         case RedisError::kCannotPersist:
             return redis + " rejects writes because it cannot save to disk (MISCONF): check the Redis log";
         case RedisError::kNoReplicas:
