@@ -96,7 +96,7 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
 
 // Advice for options that users often guess, where a spelling suggestion would not find the real option.
 constexpr cli::OptionAdvice kOptionAdvice[] = {
-    {"run", "--ttl --window --key-ttl --expire ", "use --key-ttl to set how long idempotency keys are kept"},
+    {"run", "--ttl --window --expire ", "use --key-ttl to set how long idempotency keys are kept"},
     {"run", "--header --idempotency-header ", "use --key-header to name the header with the idempotency key"},
     {"run", "-p --port --host --bind ",
      "use --listen for the address that clients connect to, and --to for your service"},
@@ -154,6 +154,45 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"apply", "-f --file -c --config ", "pass the file as an argument, without an option"},
 };
 
+// The options of 0.9. They are translated before the parse, so that help and suggestions never show them.
+struct DeprecatedOption {
+    std::string_view command;
+    std::string_view subcommand;  // empty if the command has none
+    const char* old_name;
+    const char* name;
+    const char* implied_value;  // null if the old option required a value
+};
+constexpr DeprecatedOption kDeprecatedOptions[] = {
+    {"run", "", "--fence", "--exactly-once", "true"},
+    {"run", "", "--key-window", "--key-ttl", nullptr},
+    {"inject", "", "--fence", "--exactly-once", "true"},
+    {"inject", "", "--config", "--config-map", nullptr},
+    {"ctl", "apply", "--watch", "--canary-duration", nullptr},
+};
+
+// Replaces each use of `option` in `arguments`, and returns whether there was one. The arguments after `--`
+// belong to another program.
+bool replace_option(const DeprecatedOption& option, std::vector<std::string>& arguments) {
+    if (arguments.size() < 2 || arguments[1] != option.command) return false;
+    if (!option.subcommand.empty() && !outrider::contains(arguments, std::string(option.subcommand)))
+        return false;
+
+    bool replaced = false;
+    for (std::size_t i = 2; i < arguments.size() && arguments[i] != "--"; ++i) {
+        std::string& argument = arguments[i];
+        const std::size_t name_size = std::min(argument.find('='), argument.size());
+        if (argument.substr(0, name_size) != option.old_name) continue;
+
+        const bool has_value = argument.size() > name_size + 1 ||
+                               (i + 1 < arguments.size() && !arguments[i + 1].starts_with('-'));
+        const bool implies_value = !has_value && option.implied_value != nullptr;
+        argument = option.name +
+                   (implies_value ? std::string("=") + option.implied_value : argument.substr(name_size));
+        replaced = true;
+    }
+    return replaced;
+}
+
 // Holds the options' values, to which CLI11 keeps references. The chosen command runs during the parse.
 class CommandLine {
   public:
@@ -206,15 +245,14 @@ CLI::Option* add_fence(CLI::App& command, outrider::config::FenceOption& fence) 
         fence = *parsed;
         return true;
     };
-    // CLI11 passes the default only for an option that is given without a value.
+    // If CLI11 required a value, it would take the next option for it. This way, it passes an empty value.
     return command
-        .add_option(
-            "--exactly-once", CLI::callback_t(read),
-            "Commit a POST or PATCH exactly once on these paths, such as /orders/{id}/pay; their handlers "
-            "must call outrider.mark(). A PUT or DELETE with an idempotency key runs at most once")
+        .add_option("--exactly-once", CLI::callback_t(read),
+                    "Commit a POST or PATCH exactly once on these paths, such as /orders/{id}/pay, or on all "
+                    "paths with `true`; their handlers must call outrider.mark(). A PUT or DELETE with an "
+                    "idempotency key runs at most once")
         ->expected(0, -1)
         ->allow_extra_args()
-        ->default_str("true")
         ->option_text("PATH ...");
 }
 
@@ -607,6 +645,12 @@ void CommandLine::report_usage_error(const CLI::ParseError& error) {
 
 int CommandLine::run(int argc, char** argv) {
     arguments_.assign(argv, argv + argc);
+    for (const DeprecatedOption& option : kDeprecatedOptions) {
+        if (replace_option(option, arguments_))
+            std::fprintf(stderr, "outrider: warning: %s is deprecated; use %s\n", option.old_name,
+                         option.name);
+    }
+
     // Outrider uses none of CLI11's configuration files. In those files, `ctl --key` and the argument `key`
     // would share a name, which CLI11 2.7 refuses.
     app_.option_defaults()->configurable(false);
@@ -618,8 +662,11 @@ int CommandLine::run(int argc, char** argv) {
     // the config file.
     const bool is_run = argc > 1 && arguments_[1] == "run";
     const auto parsed_end = is_run ? std::ranges::find(arguments_, "--") : arguments_.end();
+    std::vector<const char*> words;
+    for (auto word = arguments_.begin(); word != parsed_end; ++word)
+        words.push_back(word->c_str());
     try {
-        app_.parse(static_cast<int>(parsed_end - arguments_.begin()), argv);
+        app_.parse(static_cast<int>(words.size()), words.data());
     } catch (const CLI::ParseError& error) {
         if (error.get_exit_code() == 0) return app_.exit(error);
         report_usage_error(error);

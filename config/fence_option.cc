@@ -35,10 +35,10 @@ Result<void> check_fenced_path(std::string_view path) {
 Result<FenceOption> parse_fence_option(const std::vector<std::string>& words) {
     FenceOption fence;
     for (const std::string& word : words) {
+        if (word.empty()) return Error{"specify a path such as /pay, or true for all paths"};
         if (word == "true" || word == "false") {
             if (words.size() > 1)
-                return Error{
-                    "a bare --exactly-once, true or false must be used alone; list only paths, such as /pay"};
+                return Error{"true or false must be used alone; list only paths, such as /pay"};
             return FenceOption{.all = word == "true"};
         }
         if (const Result<void> valid = check_fenced_path(word); !valid) return valid.error();

@@ -23,11 +23,11 @@ struct FenceOption {
 };
 
 inline constexpr const char* kFenceAllWarning =
-    "--exactly-once applies to every POST and PATCH: a login form without an idempotency key gets 400, and a "
-    "handler without outrider.mark() can be executed twice. List only the paths whose handlers call "
+    "--exactly-once true applies to every POST and PATCH: a login form without an idempotency key gets 400, "
+    "and a handler without outrider.mark() can be executed twice. List only the paths whose handlers call "
     "outrider.mark()";
 
-// Accepts any number of paths, or "true" or "false" alone. A bare --exactly-once arrives as "true".
+// Accepts any number of paths, or "true" or "false" alone. An empty word is an error.
 Result<FenceOption> parse_fence_option(const std::vector<std::string>& words);
 
 // Returns a [[route]] for each path, for the listener `inbound`, the cluster `app` and the store `keys`.

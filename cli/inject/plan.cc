@@ -70,18 +70,32 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
         fmt::format("Secret {0} has no key named url; specify the key with --keys-secret {0}/KEY", name)};
 }
 
+// Returns the name under which the workload lists its exactly-once paths. If the old name were ignored,
+// injecting a manifest from 0.9 again would silently remove its exactly-once routes.
+const char* exactly_once_annotation(const Workload& workload) {
+    const Json& old_value = at(workload.annotations(), kDeprecatedExactlyOnceAnnotation);
+    if (old_value.is_null()) return kFenceAnnotation;
+    const Json& value = at(workload.annotations(), kFenceAnnotation);
+    if (!value.is_null() && value != old_value)
+        throw InjectRefusal{
+            fmt::format("the pod annotations {0} and {1} differ; {0} is deprecated, so delete it",
+                        kDeprecatedExactlyOnceAnnotation, kFenceAnnotation)};
+    return kDeprecatedExactlyOnceAnnotation;
+}
+
 config::FenceOption annotated_fence(const Workload& workload) {
-    const Json& annotation = at(workload.annotations(), kFenceAnnotation);
+    const char* const name = exactly_once_annotation(workload);
+    const Json& annotation = at(workload.annotations(), name);
     if (annotation.is_null()) return {};
     std::vector<std::string> words;
-    std::istringstream list(workload.annotation(kFenceAnnotation));
+    std::istringstream list(workload.annotation(name));
     for (std::string word; list >> word;)
         words.push_back(word);
     if (!annotation.is_string() || words.empty())
-        throw InjectRefusal{fmt::format(
-            R"({} must be a list of paths such as "/pay /refund", or "false", in quotes)", kFenceAnnotation)};
+        throw InjectRefusal{
+            fmt::format(R"({} must be a list of paths such as "/pay /refund", or "false", in quotes)", name)};
     const Result<config::FenceOption> fence = config::parse_fence_option(words);
-    if (!fence) throw InjectRefusal{fence.error().with_context(kFenceAnnotation).message};
+    if (!fence) throw InjectRefusal{fence.error().with_context(name).message};
     return *fence;
 }
 
@@ -154,14 +168,15 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
 // The annotation takes precedence, because a directory may also contain workloads whose handlers do not call
 // outrider.mark().
 void choose_fence(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
-    const std::string annotation = workload.annotation(kFenceAnnotation);
+    const char* const name = exactly_once_annotation(workload);
+    const std::string annotation = workload.annotation(name);
     if (annotation.empty()) {
         plan.fence = options.fence;
     } else if (options.fence.any() && options.fence != plan.fence) {
         workload.warn(fmt::format(
             "the pod annotation `{}: \"{}\"` overrides --exactly-once; to choose other exactly-once "
             "paths, change that annotation",
-            kFenceAnnotation, annotation));
+            name, annotation));
     }
     if (!plan.fence.any() || !plan.keys_secret.empty()) return;
     if (!plan.no_keys)
@@ -325,7 +340,7 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     return {};
 }
 
-// Returns a --exactly-once path whose requests do not reach an exactly-once route in the loaded file, or "".
+// Returns an --exactly-once path whose requests do not reach an exactly-once route in the loaded file, or "".
 std::string unfenced_path(const InjectPlan& plan) {
     for (const std::string& path : plan.fence.paths) {
         const auto fences = [&path](const config::RouteSettings& route) {
@@ -427,8 +442,27 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
                 fmt::format(". A route that accepts writes inherits `{0}`, unless it has `{0} = false`", key);
     }
     if (!plan.fence.paths.empty() && loaded.error().message.find("on_unknown") != std::string::npos)
-        why += ". A --exactly-once path inherits the settings of its route, so give that path its own route";
+        why += ". An --exactly-once path inherits the settings of its route, so give that path its own route";
     throw InjectRefusal{"with --config-file, the sidecar's config would be invalid: " + why};
+}
+
+// The earlier sidecar keeps its image unless --image is given, and a release before 1.0 would reject the new
+// spelling at startup. If the earlier file has that spelling too, the tag is not one of those releases.
+void refuse_old_image(const Workload& workload, const InjectPlan& plan) {
+    const auto has_new_spelling = [](const std::string& file) {
+        return file.find("\"exactly-once\"") != std::string::npos;
+    };
+    if (!plan.image.empty() || !has_new_spelling(plan.file) ||
+        has_new_spelling(workload.annotation(kFileAnnotation)))
+        return;
+
+    const std::string image = text_of(at(workload.earlier_sidecar(), "image"));
+    // A registry's port comes before the last slash, and a digest never begins with "0.".
+    if (image.find(":0.", image.rfind('/') + 1) == std::string::npos) return;
+    throw InjectRefusal{
+        fmt::format("the sidecar's image {} does not understand on_unknown = \"exactly-once\", and "
+                    "would fail to start; pass --image with an image of this release",
+                    image)};
 }
 
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
@@ -546,7 +580,10 @@ InjectPlan plan_injection(const Workload& workload, const InjectOptions& options
     if (plan.service.empty()) plan.service = service_name(workload, plan);
     if (plan.standby == config::Standby::kHot) plan.scrape_paths = find_scrape_paths(workload, plan);
     if (plan.cold()) plan_wrapper(workload, plan);
-    if (!plan.own_file) plan_with_written_file(workload, plan);
+    if (!plan.own_file) {
+        plan_with_written_file(workload, plan);
+        refuse_old_image(workload, plan);
+    }
     return plan;
 }
 

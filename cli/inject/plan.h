@@ -25,6 +25,8 @@ inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kChangesAnnotation = "outrider/config-file";
 inline constexpr const char* kKeysAnnotation = "outrider/keys-secret";
 inline constexpr const char* kFenceAnnotation = "outrider/exactly-once";
+// This is the name that 0.9 gave to the annotation above.
+inline constexpr const char* kDeprecatedExactlyOnceAnnotation = "outrider/fence";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";
 inline constexpr const char* kStandbyAnnotation = "outrider/standby";

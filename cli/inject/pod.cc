@@ -165,6 +165,12 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
     if (plan.service_is_option) pod_template["metadata"]["annotations"][kServiceAnnotation] = plan.service;
     if (plan.standby)
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
+    if (const std::string paths = workload.annotation(kDeprecatedExactlyOnceAnnotation); !paths.empty()) {
+        workload.warn(fmt::format("the pod annotation {} is deprecated; the output has {} instead",
+                                  kDeprecatedExactlyOnceAnnotation, kFenceAnnotation));
+        pod_template["metadata"]["annotations"][kFenceAnnotation] = paths;
+        pod_template["metadata"]["annotations"].erase(kDeprecatedExactlyOnceAnnotation);
+    }
     if (plan.fence.any())
         pod_template["metadata"]["annotations"][kFenceAnnotation] =
             plan.fence.all ? "true" : fmt::to_string(fmt::join(plan.fence.paths, " "));

@@ -1,6 +1,6 @@
 // Makes the routes that --config-file adds inherit the idempotency and leader guard settings that applied to
 // their requests on the route `app`. Otherwise, adding a route that only sets a timeout would allow retries
-// to be executed twice. For the same reason, a --exactly-once path keeps all settings of the route that
+// to be executed twice. For the same reason, an --exactly-once path keeps all settings of the route that
 // matched its requests before.
 //
 // The documents are not validated yet, so each value may have any type.

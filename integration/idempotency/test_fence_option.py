@@ -30,14 +30,14 @@ def print_config(*options):
 
 
 @pytest.mark.parametrize("options, expected", [
-    ("", []), ("--exactly-once=false", []), ("--exactly-once", ["all"]), ("--exactly-once=true", ["all"]),
-    ("--exactly-once=/a", ["/a"]), ("--exactly-once /a /b", ["/a", "/b"]),
+    ("", []), ("--exactly-once=false", []), ("--exactly-once true", ["all"]),
+    ("--exactly-once=true", ["all"]), ("--exactly-once=/a", ["/a"]), ("--exactly-once /a /b", ["/a", "/b"]),
     ("--exactly-once /a --exactly-once /b", ["/a", "/b"])])
 def test_the_option_takes_paths_and_warns_without_one(options, expected):
     result = print_config(*options.split())
     fenced = [one for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]
     assert [one["match"]["path"] if "match" in one else "all" for one in fenced] == expected
-    assert ("warning: --exactly-once applies to every POST and PATCH" in result.stderr) == (expected == ["all"])
+    assert ("warning: --exactly-once true applies to every POST" in result.stderr) == (expected == ["all"])
 
 
 @pytest.mark.parametrize("values", [[""], ["pay"], ["/pay", "--exactly-once"]], ids=str)
@@ -69,7 +69,7 @@ def test_key_is_found_at_each_step_of_switching_to_exactly_once(postgres):
 
     key, responses = fresh_key(), []
     with ScriptedUpstream(book) as app:
-        for options in ["--exactly-once"], [], ["--exactly-once", "/pay"]:
+        for options in ["--exactly-once", "true"], [], ["--exactly-once", "/pay"]:
             with FencedSidecar(app, postgres, options) as sidecar:
                 responses.append(post(sidecar, key))
     for later in responses[1:]:
