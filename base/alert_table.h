@@ -1,7 +1,7 @@
 // The table of alert kinds. Each row says how the alert affects requests, the canary phase of a rollout, and
 // `outrider check`. The alerts themselves are raised in proxy/admin/.
 //
-// Never change an alert's id: sidecars of different releases exchange the ids.
+// Never change an alert's id: users route alerts by it, and sidecars of different releases exchange it.
 #pragma once
 
 #include <algorithm>
@@ -132,14 +132,12 @@ struct AlertKind {
     AlertRow row;
 };
 
-// Returns the row for a received id, such as "store keys". A later release's id gets the defaults.
+// Returns the row for a received id, such as "store_unavailable keys". For an id that only another release
+// knows, the row has an empty `id` and the defaults.
 constexpr AlertRow alert_row_of(std::string_view id) {
-    AlertRow longest;
-    for (const AlertRow& row : alert_table::kRows) {
-        const bool matches = id == row.id || (id.starts_with(row.id) && id[row.id.size()] == ' ');
-        if (matches && row.id.size() > longest.id.size()) longest = row;
-    }
-    return longest;
+    const std::string_view kind = id.substr(0, id.find(' '));
+    const AlertRow* const row = std::ranges::find(alert_table::kRows, kind, &AlertRow::id);
+    return row == std::ranges::end(alert_table::kRows) ? AlertRow{} : *row;
 }
 
 }  // namespace outrider

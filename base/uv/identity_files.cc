@@ -166,8 +166,8 @@ void IdentityFiles::collect(Samples& samples) const {
                   problem_.empty() ? 0 : 1, {{"reason", problem_}});
     if (const auto context = identity_->context()) {
         samples.gauge("tls_certificate_expiration_timestamp_seconds",
-                      "Time until the certificate in use expires. Negative after it has expired.",
-                      static_cast<double>(context->expiry().unix_seconds() - loop_.wall().unix_seconds()));
+                      "Unix time at which the certificate in use expires.",
+                      static_cast<double>(context->expiry().unix_seconds()));
         const auto expires_soon = [this](const tls::Certificate& one) {
             return one.expires_soon(loop_.wall());
         };

@@ -202,10 +202,16 @@ void Checks::check_pod(const AskedPod& pod) {
     }
 
     for (const Json& alert : items_of(at(pod.overview, "alerts"))) {
-        const AlertRow::Check check = alert_row_of(text_of(at(alert, "id"))).check;
+        const AlertRow row = alert_row_of(text_of(at(alert, "id")));
+        const AlertRow::Check check = row.check;
         const std::string what = name + ": " + text_of(at(alert, "what"));
         const std::string action = text_of(at(alert, "action"));
-        if (check == AlertRow::Check::kIfLasting) {
+        if (row.id.empty()) {
+            // The alert may mean that requests can be executed twice, even if none is failing.
+            add("alert", kFinding, what,
+                "This release does not know that alert. Run `outrider check` from the same release as the "
+                "pod.");
+        } else if (check == AlertRow::Check::kIfLasting) {
             add_brief_finding("alert", what, "Fix the cause that this pod's alert describes.");
         } else if (check == AlertRow::Check::kFinding) {
             // Report these immediately instead of asking again, because some of them clear after a quiet

@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/alert_table.h"
 #include "base/contains.h"
 #include "base/printable.h"
 
@@ -14,6 +15,14 @@ namespace {
 using Severity = Fleet::Severity;
 
 constexpr const char* kFleetFolders[] = {"registry/", "reports/", "seen/", "rollouts/"};
+
+// A sidecar raises these two alerts itself.
+constexpr std::string_view kNotReady = AlertKind("sidecar_not_ready").row.id;
+constexpr std::string_view kVersionNotServed = AlertKind("config_version_not_served").row.id;
+
+// These two exist only in fleet reports. tests/docs/reference.py finds them by the ending of their names.
+constexpr const char* kUnhealthyFleetAlert = "service_unhealthy";
+constexpr const char* kNotReportingFleetAlert = "sidecar_not_reporting";
 
 // Points to the values of one sidecar's keys.
 struct SidecarValues {
@@ -70,28 +79,28 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
 std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
                                        const Current& current) {
     std::vector<Health::Alert> out = report.health.alerts;
-    const auto add = [&](const char* id, bool failing, std::string what) {
-        if (!contains(out, id, &Health::Alert::id))
-            out.push_back({.id = id, .failing = failing, .what = std::move(what)});
+    const auto add = [&](std::string_view id, bool failing, std::string what) {
+        if (!contains(out, std::string(id), &Health::Alert::id))
+            out.push_back({.id = std::string(id), .failing = failing, .what = std::move(what)});
     };
     if (sidecar.ready || sidecar.draining) {
-        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "ready"; });
+        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == kNotReady; });
     } else {
-        add("ready", /*failing=*/false, "This sidecar is not ready");
+        add(kNotReady, /*failing=*/false, "This sidecar is not ready");
     }
     if (sidecar.draining) return out;
 
     if (sidecar.application == Health::Application::kUnhealthy)
-        add("application", /*failing=*/true, "The service is unhealthy");
+        add(kUnhealthyFleetAlert, /*failing=*/true, "The service is unhealthy");
     if (!report.why.empty() && report.checked == current.id) {
-        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "version"; });
-        add("version", report.no_version,
+        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == kVersionNotServed; });
+        add(kVersionNotServed, report.no_version,
             fmt::format("This sidecar rejected the current version {}: {}", current.id.number,
                         report.why.front()));
     } else if (report.no_version) {
-        add("version", /*failing=*/false, "This sidecar is not serving a config version yet");
+        add(kVersionNotServed, /*failing=*/false, "This sidecar is not serving a config version yet");
     } else if (report.serves != current.id.number && !sidecar.canary) {
-        add("version", /*failing=*/false,
+        add(kVersionNotServed, /*failing=*/false,
             fmt::format("This sidecar serves version {}, but version {} is current", report.serves,
                         current.id.number));
     }
@@ -121,8 +130,9 @@ Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, co
 
     out.problems = problems_of(out, report, service.current);
     if (values.report == nullptr)
-        out.problems = {
-            {.id = "report", .failing = false, .what = "This sidecar has not reported its status"}};
+        out.problems = {{.id = kNotReportingFleetAlert,
+                         .failing = false,
+                         .what = "This sidecar has not reported its status"}};
     for (Health::Alert& problem : out.problems) {
         problem.id = shown_name(problem.id);
         problem.what = printable_text(problem.what, kLineBytesMax);

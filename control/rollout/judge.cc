@@ -6,6 +6,7 @@
 
 #include <fmt/format.h>
 
+#include "base/alert_table.h"
 #include "base/contains.h"
 
 namespace outrider::rollout {
@@ -186,10 +187,11 @@ Judge::Margins Judge::margins_for(const Sample& usual) const {
 
     unsigned others = 0;
     unsigned unready = 0;
+    const AlertId not_ready{.name = std::string(AlertKind("sidecar_not_ready").row.id)};
     for (const auto& [name, reporter] : reporters_) {
         if (reporter.counts.canary) continue;
         ++others;
-        if (contains(reporter.counts.old_alerts, AlertId{.name = "ready"})) ++unready;
+        if (contains(reporter.counts.old_alerts, not_ready)) ++unready;
     }
     return {.failures = 2 * unready > others ? kFarMore : kMoreErrors, .rejections = kFarMore};
 }

@@ -31,9 +31,21 @@ def test_the_reference_gives_the_severity_and_the_minutes_of_each_rule():
 
 
 def test_an_alert_that_keeps_changing_its_severity_warns():
-    assert_fired({'outrider_alert{id="endpoints_unusable app",severity="warning",harm="none"}': "1 stale " * 10,
-                  'outrider_alert{id="endpoints_unusable app",severity="critical",harm="failures"}': "stale 1 " * 10},
-                 Warning="warning")
+    alert = 'outrider_alert{id="endpoints_unusable app",severity="%s",harm="%s"}'
+    assert_fired({alert % ("warning", "none"): "1 stale " * 10,
+                  alert % ("critical", "failures"): "stale 1 " * 10}, Warning="warning")
+
+
+@pytest.mark.parametrize("kinds, harms, pages", [
+    (("exactly_once_mark_missing", "unmarked"), ("duplicates", "doubles"), ["DuplicateExecutionPossible"]),
+    (("store_unavailable", "store"), ("failures", "failures"), ["MostReplicasFail"]),
+    (("endpoints_unusable", "endpoints"), ("failures", "failures"), []),
+    (("requests_failing", "traffic failures"), ("failures", "failures"), [])])
+def test_sidecars_of_this_release_and_of_0_9_page_alike(kinds, harms, pages):
+    for kind, harm in zip(kinds, harms):
+        alert = f'outrider_alert{{id="{kind} app",kind="{kind}",severity="critical",harm="{harm}"}}'
+        assert_fired({alert: ALWAYS, "outrider_ready": ALWAYS}, Warning="warning",
+                     **dict.fromkeys(pages, "critical"))
 
 
 def test_only_outriders_processes_are_down_or_short_of_descriptors():

@@ -118,6 +118,11 @@ def alert_rows(root):
                       (root / "base/alert_table.h").read_text())
 
 
+def fleet_alerts(root):
+    """Returns the ids of the alerts that exist only in fleet reports."""
+    return in_sources(root, r'FleetAlert = "(\w+)"', "control/rollout/fleet.cc")
+
+
 def alerts(root):
     """Generates the table of alerts. Alerts with the same meaning share a row."""
     def described(harm):
@@ -146,8 +151,9 @@ def mismatches(root):
     node = in_sources(root, r'control(?:->|\.|\)\.)[\w<:>]+\(\s*"(\w+)"', "config/load_control.cc")
     variables = set(re.findall(r"`(OUTRIDER_\w+)`", (root / "docs/reference/ctl.md").read_text()))
     metrics = in_tables(root, "metrics.md")
+    documented = in_tables(root, "alerts.md") ^ fleet_alerts(root)
     # Some metrics are registered through a variable, so any string literal may be the name of one.
-    return {"alerts.md": (declared ^ in_tables(root, "alerts.md")) | (declared ^ raised),
+    return {"alerts.md": (declared ^ documented) | (declared ^ raised),
             "control-plane.md": node ^ in_tables(root, "control-plane.md"),
             "ctl.md": variables ^ in_sources(root, r'"(OUTRIDER_\w+)"', "cli/ctl/**/*.cc"),
             "access-log.md": (fields | flags) ^ in_tables(root, "access-log.md"),

@@ -336,7 +336,8 @@ def test_new_files_are_used_together_or_not_at_all(server):
         shown = sidecar.json("/certificates")
         assert (shown["caller"], shown["problem"], len(shown["certificates"]),
                 len(shown["ca"])) == (LEDGER.name, None, 2, 2)
-        assert 900 < scrape(sidecar).value("outrider_tls_certificate_expiration_timestamp_seconds") <= 1000
+        expiration = scrape(sidecar).value("outrider_tls_certificate_expiration_timestamp_seconds")
+        assert 900 < expiration - clock.wall() <= 1000
 
 
 @pytest.mark.realtime

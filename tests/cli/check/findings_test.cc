@@ -73,6 +73,14 @@ TEST_F(Findings, DuplicateExecutionAlertIsAnImmediateFinding) {
     EXPECT_EQ(check_workload(survey_).front().level, CheckResult::Level::kNote);
 }
 
+TEST_F(Findings, AlertOfAnotherReleaseIsAFinding) {
+    for (const char* id : {"unmarked app", "alert_of_a_later_release"}) {
+        second().overview["alerts"][0] = {{"id", id}, {"failing", false}, {"action", "Act."}};
+        ASSERT_EQ(found(), "alert ") << "an unknown alert passes the check: " << id;
+        EXPECT_NE(check_workload(survey_).front().action.find("same release as the pod"), std::string::npos);
+    }
+}
+
 TEST_F(Findings, ACopyOfADatabaseIsAnotherStore) {
     for (const char* key : {"database", "server_started"}) {
         for (AskedPod& pod : survey_.pods)

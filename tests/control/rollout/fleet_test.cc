@@ -95,8 +95,8 @@ TEST_F(FleetModel, FindsTheProblemsOfASidecarThatReportsNoAlerts) {
     set("registry/a/old", R"({"ready":false})");
     set("reports/a/old", R"({"serves":2,"checked":3,"sha256":"x","why":["no store"]})");
     EXPECT_THAT(service().sidecars.at(0).problems,
-                ElementsAre(Field(&Health::Alert::id, "sidecar_not_ready"),
-                            Field(&Health::Alert::what, HasSubstr("current version 3: no store"))));
+                ElementsAre(Field(&Health::Alert::what, HasSubstr("current version 3: no store")),
+                            Field(&Health::Alert::id, "sidecar_not_ready")));
 }
 
 TEST_F(FleetModel, ACanaryIsNotBehind) {
