@@ -13,6 +13,7 @@ namespace outrider::tls {
 
 class Identity;
 
+// Never reorder the values: their numbers identify a shared health check in gossip.
 enum class Mode : std::uint8_t {
     kOff,
     // A server accepts both plain text and mutual TLS.

@@ -16,6 +16,7 @@
 
 namespace outrider::config {
 
+// Never reorder the values: their numbers identify a shared health check in gossip.
 enum class HealthKind : std::uint8_t { kHttp, kTcp, kGrpc };
 
 // Says which sidecars run the health checks: each for itself, or one that gossip chooses for the service.
@@ -76,6 +77,7 @@ struct ChannelSettings {
 
 void describe(FieldVisitor& v, ChannelSettings& s);
 
+// Never reorder the values: their numbers identify a shared health check in gossip.
 enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
 
 // Says whether different client connections may use the same upstream connection.

@@ -305,6 +305,7 @@ Result<Selector> parse_key_part(std::string_view text) {
     return *part;
 }
 
+// Never change these spellings. They are hashed into key IDs, so retries would be executed twice.
 std::string to_string(const Selector& selector) {
     using enum Selector::Kind;
     switch (selector.kind) {

@@ -80,6 +80,7 @@ constexpr bool is_election(Call call) {
 
 // A client's token is derived from the control plane's secret and this text (proofs_of() in base/sha256.h).
 // So the token is valid at every node, and across restarts.
+// Never change the text, or nodes would reject the clients of other releases.
 inline constexpr std::string_view kTokenText = "outrider quorum client";
 
 // Returns true for the calls that need no token. Probes make them, and so do etcd's clients

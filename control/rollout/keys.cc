@@ -1,3 +1,5 @@
+// Never rename a JSON key in this file, even if it uses an old term. The values are stored in the control
+// plane, where processes of other releases read them.
 #include "control/rollout/keys.h"
 
 #include <algorithm>

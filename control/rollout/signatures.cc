@@ -24,6 +24,7 @@ std::string statement(const char* kind, const Keys& keys, const VersionId& id, c
 }
 
 std::string trial_statement(const Keys& keys, const Next& next) {
+    // Never change this word: it is part of the signed statement, which other releases verify.
     return statement("trial", keys, next.id,
                      framed({next.trial ? "" : "now", framed(next.canaries), framed(next.allow)}));
 }

@@ -42,6 +42,7 @@ std::optional<idempotency::Digest> person_digest(const Context& context,
                                                  const config::IdempotencySettings& keys) {
     const std::optional<std::string> person = person_on_any_path(context, keys);
     if (!person) return std::nullopt;
+    // Never change this name: it is hashed into the stored ID of each user.
     const idempotency::ScopeValue scope{.name = "person", .value = *person};
     return idempotency::key_digest({&scope, 1}, keys.key_namespace, {});
 }

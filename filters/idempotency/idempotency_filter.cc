@@ -31,6 +31,7 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
     const Arena::Scratch scratch(*context.arena);
     std::vector<idempotency::ScopeValue> sender_scope;
     std::vector<idempotency::ScopeValue> shared;
+    // An entry's spelling is hashed into the key's ID. If it changed, retries would be executed twice.
     for (const config::Selector& entry : settings.scope) {
         const idempotency::ScopeValue value{context.arena->copy(config::to_string(entry)),
                                             select_scope(entry, context)};

@@ -50,6 +50,8 @@ void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) 
     end_ejections();
 }
 
+// Never change this text, including the numbers of the enums. Sidecars of different releases use it to
+// identify a shared health check in gossip.
 std::string HealthChecker::Cluster::signature() const {
     const auto& [kind, path, host, service, port, headers, statuses, body, protocol, tls_mode, server_name,
                  ca] = question_;

@@ -12,7 +12,7 @@
 namespace outrider::proxy {
 
 // A sidecar that refuses a member's request responds with 421, and gives one of these
-// reasons in Outrider-Member.
+// reasons in Outrider-Member. Never change them, because members of other releases compare them.
 
 // The sender's password is wrong.
 inline constexpr std::string_view kMemberRefused = "refused";

@@ -31,6 +31,7 @@ PeerProof::PeerProof(const std::vector<std::string>& secrets, bool allow_anonymo
 std::string PeerProof::proven_text(proto::Frame frame, bool of_dialler) const {
     frame.clear_nonce();
     frame.clear_proofs();
+    // Never change this text: it is an HMAC input, so nodes of different releases would reject each other.
     return fmt::format("outrider quorum handshake {} {} {}", of_dialler, nonces(), frame.SerializeAsString());
 }
 
@@ -59,6 +60,7 @@ PeerProof::Step PeerProof::check(const proto::Frame& frame) {
     proven_ = common != secrets_.end();
     if (proven_) {
         secrets_ = {std::string(bare_secret(*common))};
+        // Never change this text: nodes of different releases would derive different keys.
         key_ = digest_bytes(hmac_sha256(secrets_.front(), "outrider quorum key " + nonces()));
     }
     return proven_ || allow_anonymous_ ? Step::kAccept : Step::kRefuse;

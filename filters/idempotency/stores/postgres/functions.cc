@@ -86,6 +86,7 @@ constexpr const char* kSettleFencedSql =
     "AS settled (result) WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
     "coalesce(nullif(set_config('synchronous_commit', NULL, true), 'off'), 'on'), true) IS NOT NULL END";
 
+// Never change these words, or any other name in schema.sql. Sidecars of different releases share one schema.
 std::string_view sql_name_of(OnLostOwner policy) {
     switch (policy) {
         case OnLostOwner::kReject:
