@@ -5,14 +5,6 @@
 #include "base/contains.h"
 
 namespace outrider {
-namespace {
-
-void add_spelling(std::vector<std::string>& spellings, std::string_view spelling) {
-    if (!contains(spellings, spelling)) spellings.emplace_back(spelling);
-}
-
-}  // namespace
-
 std::string_view bare_secret(std::string_view written) {
     while (written.ends_with('\n') || written.ends_with('\r'))
         written.remove_suffix(1);
@@ -28,17 +20,9 @@ std::string bare_url(std::string_view written) {
 
 std::vector<std::string> bare_secrets(std::span<const std::string> written) {
     std::vector<std::string> out;
-    for (const std::string& secret : written)
-        add_spelling(out, bare_secret(secret));
-    return out;
-}
-
-std::vector<std::string> spellings_to_accept(std::span<const std::string> written) {
-    std::vector<std::string> out = bare_secrets(written);
     for (const std::string& secret : written) {
-        add_spelling(out, secret);
-        for (const char* const ending : {"\n", "\r\n"})
-            add_spelling(out, std::string(bare_secret(secret)) + ending);
+        const std::string_view bare = bare_secret(secret);
+        if (!contains(out, bare)) out.emplace_back(bare);
     }
     return out;
 }

@@ -23,8 +23,4 @@ std::string bare_url(std::string_view written);
 // Returns each secret bare, in the same order and without duplicates.
 std::vector<std::string> bare_secrets(std::span<const std::string> written);
 
-// Returns bare_secrets(), and then each secret as written, with LF and with CRLF, without duplicates.
-// Gossip needs this list, because a sidecar of 0.7 encrypts with its first key as written.
-std::vector<std::string> spellings_to_accept(std::span<const std::string> written);
-
 }  // namespace outrider

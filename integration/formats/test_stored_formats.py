@@ -1,8 +1,9 @@
 """This version can read the data that the previous release wrote, or carried over from earlier releases.
 
-Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
+The archives beside this file never change. 0.4 has the oldest data that is still readable, and 0.5 has the
+oldest PostgreSQL schema with the current version number. Add one for each minor release, with this command:
 
-  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.9
+  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 1.0
 
 An archive has these parts:
 
@@ -36,7 +37,7 @@ from harness.sidecar import wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
 HERE = pathlib.Path(__file__).parent
-RELEASES = ["0.4", "0.5", "0.6", "0.7", "0.8", "0.9"]
+RELEASES = ["0.4", "0.5", "0.9"]
 STORES = ("log", "redis", "postgres")
 WRITTEN_AT = 4102444800  # 1 January 2100
 RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed

@@ -56,7 +56,7 @@ Gossip::Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& disc
       discovery_(discovery),
       health_(health),
       hooks_(std::move(hooks)),
-      port_(loop, spellings_to_accept(settings_.keys),
+      port_(loop, bare_secrets(settings_.keys),
             {.on_packet = [this](const uv::SocketAddress& from,
                                  const mesh::Envelopes::Packet& packet) { on_packet(from, packet); },
              .respond = [this](std::string_view request) { return handle_request(request); }}),

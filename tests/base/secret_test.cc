@@ -7,7 +7,6 @@
 namespace outrider::secret_test {
 namespace {
 
-using testing::ElementsAre;
 using Secrets = std::vector<std::string>;
 
 TEST(Secret, StripsOnlyTrailingNewlines) {
@@ -25,10 +24,6 @@ TEST(Secret, MatchesWithOrWithoutTrailingNewline) {
             EXPECT_TRUE(share_a_proof(proofs, proofs_of(Secrets{known}, "text")));
         EXPECT_FALSE(share_a_proof(proofs, proofs_of(Secrets{"d "}, "text")));
     }
-}
-
-TEST(Secret, StrippedFormIsTheFirstAcceptedSpelling) {
-    EXPECT_THAT(spellings_to_accept(Secrets{"a\n"}), ElementsAre("a", "a\n", "a\r\n"));
 }
 
 }  // namespace
