@@ -1,32 +1,35 @@
 """Upgrades replicas, a fleet, a group and a control plane, one process after the other.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release. `.ci/release upgrade` builds that program.
+Files and commands that both releases read use the spellings of 0.9.
 """
 import collections
 import concurrent.futures
 import contextlib
 import itertools
+import json
 import os
 import pathlib
 import signal
 import subprocess
 import threading
+import tomllib
 
 import pytest
 import yaml
 
-from harness import not_applicable
+from harness import free_port, not_applicable, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster
 from harness.control.gossip_group import KEY, Member, agree, running
 from harness.control.quorum import QUORUM_SECRET, Quorum
 from harness.control.rolling import RollingRestarts
-from harness.control.service import Service, says
+from harness.control.service import Service, SigningKey, says
 from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE
 from harness.leadership.ledger_group import Group, ctl, settle
-from harness.sidecar import Sidecar, app, run, wait_until
+from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
 CLIENTS = 8
@@ -117,22 +120,87 @@ def test_both_releases_replay_the_keys_of_a_log_at_a_relative_path():
         assert {response.status for response in responses.values()} == {200}
 
 
-def test_a_mixed_fleet_takes_each_rollout():
+def restart_with(sidecar, program):
+    sidecar.end()
+    sidecar.program = program
+    sidecar.start()
+
+
+def test_a_mixed_fleet_takes_each_signed_rollout_through_its_canary_phase(tmp_path):
+    def roll_out(word):
+        service.registered()
+        with service.traffic() as statuses:
+            service.apply(says(word), "--canary", 1, "--watch", "5s", *key.option).ends(0)
+            service.all_say(word)
+        assert set(statuses) == {200}
+
+    key = SigningKey(tmp_path / "key")
     with Service(OutriderCluster(1)) as service:
         service.sidecars = [service.new(f"ledger-{number}") for number in range(3)]
         for sidecar in service.sidecars:
+            sidecar.control += f'rollout_keys = ["{key.public}"]\n'
             sidecar.program = PREVIOUS
             sidecar.start()
         for sidecar in service.sidecars:
-            service.registered()
-            with service.traffic() as statuses:
-                service.apply(says(sidecar.member), "--canary", 1, "--watch", "5s").ends(0)
-                service.all_say(sidecar.member)
-            assert set(statuses) == {200}
-            sidecar.end()
-            sidecar.program = PROGRAM
-            sidecar.start()
+            roll_out(sidecar.member)
+            restart_with(sidecar, PROGRAM)
             service.all_say(sidecar.member)
+
+        service.ctl_program = PREVIOUS
+        roll_out("signed by the previous release")
+
+
+def test_a_stored_version_with_the_old_settings_keeps_its_meaning():
+    def routes(word):
+        keys = {"store": "keys", "window": "7d", "on_unknown": "fence"}
+        channels = {"on": {"mode": "pipelined"}, "no-mode": {"depth": 8}, "pooled": {"mode": "pooled"}}
+        text = route("pay", match={"path": "/pay"}, cluster="on", idempotency=keys)
+        for name, channel in channels.items():
+            text += route(name, match={"path": f"/{name}"}, cluster=name)
+            text += cluster(name, shop.port, channel=channel, health={"prober": "emergent-leader"})
+        return text + says(word)
+
+    def pipelining_clusters():
+        clusters = json.loads(sidecar.page("/clusters")[1])["clusters"]
+        return [one["name"] for one in clusters if "pipelined" in one["endpoints"][0]]
+
+    with StoreKind("postgres") as store, app() as shop, Service(OutriderCluster(1)) as service:
+        service.sidecars = [sidecar := service.new("ledger-0", routes("local"))]
+        sidecar.node += toml_table("[gossip]", {"listen": f"127.0.0.1:{free_port()}", "keys": [KEY]})
+        sidecar.node += store.table()
+        sidecar.program = service.ctl_program = PREVIOUS
+        sidecar.start()
+        service.registered()
+        service.apply(routes("stored"), "--now").ends(0)
+        assert pipelining_clusters() == ["on"]
+
+        restart_with(sidecar, PROGRAM)
+        service.all_say("stored")
+        assert pipelining_clusters() == ["on"]
+        running = tomllib.loads(sidecar.page("/config")[1])
+        keys = running["route"][0]["idempotency"]
+        assert (keys["ttl"], keys["on_unknown"]) == ("7d", "exactly-once")
+        assert {one["health"]["prober"] for one in running["cluster"]} == {"shared"}
+
+
+def test_a_new_spelling_is_refused_while_the_previous_release_is_registered():
+    with app() as shop, Service(OutriderCluster(1)) as service:
+        old, new = service.sidecars = [service.new("old"), service.new("new")]
+        old.program = PREVIOUS
+        old.start()
+        new.start()
+        service.registered()
+        text = (route("app", match={"path": "/app"}, cluster="app") + says("changed")
+                + cluster("app", shop.port, pipelining={}))
+        service.apply(text, "--now").ends(1, "old", "pipelining")
+        assert service.words() == {"own": 2}
+
+        # The changelog warns about what happens if the operator overrides that refusal.
+        service.apply(text, "--now", "--without", "old").ends(0)
+        assert new.word() == "changed"
+        restart_with(old, PREVIOUS)
+        wait_until(lambda: old.view()["why"], what="the rejection of the current version")
+        assert old.fetch("/", old.port)[0] == 503
 
 
 def test_gossip_works_across_releases_with_a_trailing_newline_in_the_key():
@@ -165,8 +233,7 @@ def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_la
         system.restart_sidecars()
         system.switch_ctl(QUORUM_SECRET)
 
-        system.restart_sidecars(tls="off")
-        system.switch_ctl(QUORUM_SECRET, "--tls", "off")
+        system.restart_sidecars(PREVIOUS)
         system.restart_nodes(PREVIOUS)
 
 
@@ -199,3 +266,23 @@ def test_a_manifest_from_the_previous_release_can_be_injected_again(flags):
     upgraded = inject(PROGRAM, "outrider:new", inject(PREVIOUS, "outrider:old", original))
     fresh = inject(PROGRAM, "outrider:new", original)
     assert list(yaml.safe_load_all(upgraded)) == list(yaml.safe_load_all(fresh))
+
+
+def test_injecting_again_keeps_the_exactly_once_routes_of_the_previous_release():
+    def inject(program, manifest, *flags):
+        return run("inject", "-f", "-", *flags, input=manifest, executable=program)
+
+    def policies(manifest):
+        (workload,) = (one for one in yaml.safe_load_all(manifest) if one["kind"] == "Deployment")
+        file = workload["spec"]["template"]["metadata"]["annotations"]["outrider/config"]
+        return [one["idempotency"].get("on_unknown") for one in tomllib.loads(file)["route"]]
+
+    old = inject(PREVIOUS, DEPLOYMENT.read_text(), "--keys-secret", "keys", "--fence", "/pay").stdout
+    assert policies(old) == ["fence", None]
+    refused = inject(PROGRAM, old)
+    assert refused.returncode == 1 and "pass --image" in refused.stderr
+    new = inject(PROGRAM, old, "--image", "outrider:new").stdout
+    assert policies(new) == ["exactly-once", None] and "outrider/fence" not in new
+
+    # This is why the changelog says to roll back with the saved manifest.
+    assert policies(inject(PREVIOUS, new).stdout) == [None]

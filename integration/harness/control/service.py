@@ -158,6 +158,7 @@ class Service:
     def __init__(self, quorum, size=3, network=None):
         self.quorum, self.size, self.network = quorum, size, network
         self.sidecars, self.all_sidecars, self.commands = [], [], []
+        self.ctl_program = PROGRAM
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="service-"))
 
     def __enter__(self):
@@ -210,8 +211,8 @@ class Service:
         return {plain(kv["key"]).rpartition("/")[2]: json.loads(plain(kv["value"])) for kv in found}
 
     def ctl(self, *words):
-        self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
-                                      *map(str, words), "--service", "ledger"]))
+        self.commands.append(Command([self.ctl_program, "ctl", "--endpoints", self.quorum.endpoints,
+                                      "rollout", *map(str, words), "--service", "ledger"]))
         return self.commands[-1].start()
 
     def apply(self, text, *words):
