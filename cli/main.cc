@@ -114,8 +114,6 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
      "use --listen for the address that clients connect to, and --to for your service"},
     {"run", "--app --app-port --proxy --proxy-pass --forward --origin --url --endpoint --cluster ",
      "use --to for the address of your service"},
-    {"run inject", "--exactly-once ",
-     "use --exactly-once with the paths whose handlers call outrider.mark()"},
     {"run", "--idempotency-key --key-name ", "use --key-header to name the header with the idempotency key"},
     {"run", "--name ", "use --service for the name of your service"},
     {"run", "--trust-proxy --trusted-proxies --trust-forwarded --forwarded --real-ip ",

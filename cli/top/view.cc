@@ -160,8 +160,6 @@ void add_header(Screen& out, const Overview& overview) {
 }
 
 void add_headline(Screen& out, const Overview& overview) {
-    // Version 0.7 sidecars do not send a headline.
-    if (!overview.contains("headline")) return;
     const Overview& headline = overview.at("headline");
     ScreenLine line{text_at(headline, "text"), Tone::kWarning};
     if (text_at(headline, "tone") == "good") line.tone = Tone::kGood;

@@ -45,6 +45,20 @@ std::vector<std::string> settings_under(const std::string& header, const KeyInde
     return settings;
 }
 
+// Returns the name that a setting had in 0.9, or "". The table matters, because users choose the keys of some
+// tables, such as the names of headers.
+std::string_view deprecated_name_of(std::string_view table_path, std::string_view key) {
+    return key == "ttl" && table_path.ends_with(".idempotency") ? "window" : "";
+}
+
+struct DeprecatedValue {
+    std::string_view key;
+    std::string_view old_word;
+    std::string_view word;
+};
+constexpr DeprecatedValue kDeprecatedValues[] = {{"on_unknown", "fence", "exactly-once"},
+                                                 {"prober", "emergent-leader", "shared"}};
+
 }  // namespace
 
 std::string deprecation_warning(std::string_view old_spelling, std::string_view replacement) {
@@ -239,6 +253,13 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
 
     std::string raw;
     if (!expand(member->value, path_of(key), raw)) return std::nullopt;
+    for (const DeprecatedValue& value : kDeprecatedValues) {
+        if (key != value.key || raw != value.old_word) continue;
+        // If the value comes from a variable, Variables::conceal() hides everything in single quotes.
+        warning(key, deprecation_warning(raw, '"' + std::string(value.word) + '"'));
+        raw = value.word;
+    }
+
     const auto it = std::find(words.begin(), words.end(), raw);
     if (it != words.end()) return static_cast<std::size_t>(it - words.begin());
 

@@ -98,8 +98,7 @@ constexpr Synonym kSynonyms[] = {{"retries", "attempts"},
                                  {"request_timeout", "timeout"}};
 
 // The same for the values of settings that take one word of a closed set.
-constexpr Synonym kValueSynonyms[] = {{"exactly_once", "fence"},
-                                      {"at_most_once", "reject"},
+constexpr Synonym kValueSynonyms[] = {{"at_most_once", "reject"},
                                       {"at_least_once", "reexecute"},
                                       {"fail_open", "forward"},
                                       {"open", "forward"},

@@ -27,13 +27,6 @@ std::string belongs_in(std::string_view key, std::string_view path, const KeyInd
     return out;
 }
 
-// Returns a hint that names the replacement of a setting that an earlier release had, or "".
-std::string_view removed_setting_hint(std::string_view table_path, std::string_view key) {
-    if (key != "concurrency" || !table_path.starts_with("route[")) return "";
-    return "; the adaptive concurrency limit was removed in 0.9, so delete this table and set max_requests "
-           "in [cluster.limits] instead";
-}
-
 // Returns the known settings for which `selects` is true, each once.
 template <typename Selects>
 std::vector<std::string> settings_where(const std::vector<std::string>& known, Selects selects) {
@@ -75,9 +68,6 @@ std::string guess(std::string_view path, std::string_view key, const std::vector
 
 std::string unknown_setting_hint(std::string_view path, std::string_view key,
                                  const std::vector<std::string>& known, const KeyIndex* index) {
-    if (const std::string_view removed = removed_setting_hint(path, key); !removed.empty())
-        return std::string(removed);
-
     const auto same = settings_where(known, [&](const std::string& name) { return same_words(key, name); });
     if (!same.empty()) return suggestion_of(same);
 

@@ -111,7 +111,7 @@ TEST(ConfigIdempotency, WarnsIfKeyListsAlternatives) {
 
 TEST(ConfigIdempotency, AShortTtlWarnsWithTheRealLifetime) {
     const auto lines = [](const std::string& ttl) {
-        return "timeout = \"5s\"\nidempotency = { store = \"s\", window = \"" + ttl + "\" }";
+        return "timeout = \"5s\"\nidempotency = { store = \"s\", ttl = \"" + ttl + "\" }";
     };
     check(with_memory, {{lines("10s"), "keys are kept for 65s instead of 10s"},
                         {lines("64s"), "the route's timeout (5s) plus 1m"},
