@@ -148,7 +148,7 @@ void IdempotentRequest::advance(ClaimEvent event, idempotency::Report report) {
         case ClaimEffect::kClaimAgain: {
             idempotency::IdempotencyPolicy terms = claim_terms(*request_->route->settings, policy_);
             terms.in_flight = InFlightPolicy::kConflict;
-            store().arrive(*this, keyed_, terms, now());
+            store().claim(*this, keyed_, terms, now());
             break;
         }
         case ClaimEffect::kCancelClaim:
@@ -223,7 +223,7 @@ void IdempotentRequest::ask_store() {
         const auto& missed_writes = request_->route->idempotency->store->missed_writes;
         terms.stale_after = key.cookie_changed ? Duration(0) : missed_writes.time_since(key.person, now());
     }
-    store().arrive(*this, keyed_, terms, now());
+    store().claim(*this, keyed_, terms, now());
 }
 
 // Executes a duplicate, because the stored response may belong to another anonymous user. The request claims

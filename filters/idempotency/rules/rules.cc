@@ -15,26 +15,26 @@ bool same_request(const KeyState& key, const KeyedRequest& request) {
 
 // Returns Wait or Conflict for a duplicate. The wait ends no later than `wake_at`, the time at which the
 // result changes even without a report from the owner.
-ClaimResult evaluate_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy,
+ClaimResult evaluate_in_flight(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
                                Instant wake_at = Instant::max()) {
     if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight};
-    const Instant until = arrival.arrived + policy.wait_timeout;
-    if (arrival.now >= until) return Conflict{ConflictReason::kWaitedTooLong};
+    const Instant until = claim_request.arrived + policy.wait_timeout;
+    if (claim_request.now >= until) return Conflict{ConflictReason::kWaitedTooLong};
     return Wait{std::min(until, wake_at)};
 }
 
 // Returns the result for a key that will not be claimed.
-ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival,
+ClaimResult evaluate(const KeyState& key, KeyPhase phase, const ClaimRequest& claim_request,
                      const IdempotencyPolicy& policy) {
-    if (!same_request(key, arrival.request)) return Mismatch{};
-    if (phase == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
+    if (!same_request(key, claim_request.request)) return Mismatch{};
+    if (phase == KeyPhase::kInFlight) return evaluate_in_flight(claim_request, policy);
     if (phase == KeyPhase::kUnknown) {
         // The request is executed again only after the earlier attempt has ended.
         if (policy.on_lost_owner == OnLostOwner::kReexecute)
-            return evaluate_in_flight(arrival, policy, key.attempt_end);
+            return evaluate_in_flight(claim_request, policy, key.attempt_end);
         return OutcomeUnknown{.why = why_unknown(key),
                               .until = key.expires,
-                              .owner_may_report = !key.reported && arrival.now < key.attempt_end};
+                              .owner_may_report = !key.reported && claim_request.now < key.attempt_end};
     }
     if (key.response == nullptr) return Conflict{ConflictReason::kDoneNotReplayable, key.status};
     return Replay{key.status, key.response};
@@ -87,34 +87,34 @@ UnknownReason why_unknown(const KeyState& key) {
     return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
 }
 
-bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
-    if (!arrival.request.person || arrival.request.saw_in_flight) return false;
-    if (phase_at(key, arrival.now) == KeyPhase::kInFlight) return false;
+bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
+    if (!claim_request.request.person || claim_request.request.saw_in_flight) return false;
+    if (phase_at(key, claim_request.now) == KeyPhase::kInFlight) return false;
     // A key whose response was evicted is stale too. Several anonymous users can look like one user, and only
     // the response says which of them sent the first request (filters/idempotency/content_copies.h).
     return key.overtaken || key.response_evicted ||
-           std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
+           std::max(claim_request.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
 
-bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
-    const KeyPhase phase = phase_at(key, arrival.now);
+bool would_forward(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
+    const KeyPhase phase = phase_at(key, claim_request.now);
     if (phase == KeyPhase::kAbsent) return true;
-    if (key.rejected) return !same_request(key, arrival.request);
-    if (phase != KeyPhase::kUnknown || !same_request(key, arrival.request)) return false;
+    if (key.rejected) return !same_request(key, claim_request.request);
+    if (phase != KeyPhase::kUnknown || !same_request(key, claim_request.request)) return false;
     return policy.on_lost_owner == OnLostOwner::kDeduplicated ||
-           (policy.on_lost_owner == OnLostOwner::kReexecute && arrival.now >= key.attempt_end);
+           (policy.on_lost_owner == OnLostOwner::kReexecute && claim_request.now >= key.attempt_end);
 }
 
-ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next) {
-    const KeyPhase phase = phase_at(key, arrival.now);
-    if (!would_forward(key, arrival, policy)) {
-        return {Write::kNothing, evaluate(key, phase, arrival, policy)};
+ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy, Generation next) {
+    const KeyPhase phase = phase_at(key, claim_request.now);
+    if (!would_forward(key, claim_request, policy)) {
+        return {Write::kNothing, evaluate(key, phase, claim_request, policy)};
     }
 
     require(next > key.owner.generation, "a claim's generation must exceed all earlier ones");
     const bool reexecution = phase == KeyPhase::kUnknown;
-    const Instant attempt_end = arrival.now + policy.attempt;
-    const Instant window_start = policy.window_from_response ? attempt_end : arrival.now;
+    const Instant attempt_end = claim_request.now + policy.attempt;
+    const Instant window_start = policy.window_from_response ? attempt_end : claim_request.now;
     const Instant window_end = std::max(window_start + policy.window, attempt_end);
     const bool ends_with_attempt =
         policy.on_lost_owner == OnLostOwner::kRelease || policy.window_from_response;
@@ -125,26 +125,26 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
                    .overlaps = policy.on_lost_owner == OnLostOwner::kDeduplicated,
                    .reported = false,
                    .rejected = false,
-                   .of_person = arrival.request.person.has_value(),
+                   .of_person = claim_request.request.person.has_value(),
                    .window_from_response = policy.window_from_response,
                    .status = 0,
-                   .fingerprint = arrival.request.fingerprint,
-                   .operation = arrival.request.person.value_or(arrival.request.operation),
-                   .owner = {arrival.token, next},
-                   .claimed = arrival.now,
-                   .lease_end = std::min(arrival.now + policy.lease, attempt_end),
+                   .fingerprint = claim_request.request.fingerprint,
+                   .operation = claim_request.request.person.value_or(claim_request.request.operation),
+                   .owner = {claim_request.token, next},
+                   .claimed = claim_request.now,
+                   .lease_end = std::min(claim_request.now + policy.lease, attempt_end),
                    .attempt_end = attempt_end,
                    .expires = ends_with_attempt ? attempt_end : window_end,
                    .window_end = window_end,
-                   .label = PackedLabel(arrival.request.label),
+                   .label = PackedLabel(claim_request.request.label),
                    .response = nullptr};
     return {.write = Write::kState,
             .result = Forward{.owner = key.owner, .attempt_end = attempt_end, .reexecution = reexecution}};
 }
 
-ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder, const Arrival& arrival,
+ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder, const ClaimRequest& claim_request,
                                       const IdempotencyPolicy& policy) {
-    if (phase_at(holder, arrival.now) == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
+    if (phase_at(holder, claim_request.now) == KeyPhase::kInFlight) return evaluate_in_flight(claim_request, policy);
     return OtherCredentials{holder_id};
 }
 

@@ -226,7 +226,7 @@ UnknownReason why_unknown(const KeyState& key);
 
 // ---- A request arrives ------------------------------------------------------------------------------------
 
-struct Arrival {
+struct ClaimRequest {
     KeyedRequest request;
 
     // This token will own the key if the request is forwarded.
@@ -258,7 +258,7 @@ struct Replay {
     std::shared_ptr<const StoredResponse> response;  // not null
 };
 
-// Park the request. Call arrive() again with the same `arrived` when the key changes, or at `until`.
+// Park the request. Call claim() again with the same `arrived` when the key changes, or at `until`.
 struct Wait {
     Instant until{};
 };
@@ -320,27 +320,27 @@ enum class Write : std::uint8_t {
     kReleased,  // this generation is void
 };
 
-struct ArrivalStep {
+struct ClaimRequestStep {
     Write write = Write::kNothing;  // kState with Forward, else kNothing
     ClaimResult result;
 };
 
 // Returns true if a person's request must be executed although an equal one has ended. That is so if the key
 // was overtaken, has lost its response, or has reached stale_after.
-// The caller removes a stale key before arrive().
-bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
+// The caller removes a stale key before claim().
+bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
-// Returns true if arrive() would return Forward.
-bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
+// Returns true if claim() would return Forward.
+bool would_forward(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
 // Decides what happens to a request. Only Forward changes `key`, which is then in flight with the generation
 // `next`. That generation must be above all that any key had before. The result is never OtherCredentials,
 // StoreFull or StoreFailed.
-ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next);
+ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy, Generation next);
 
 // Returns the result for a request that its own key would forward, while the key `holder` holds its
 // operation. A holder in flight may still be released or rejected, so the request waits like any duplicate.
-ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder, const Arrival& arrival,
+ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder, const ClaimRequest& claim_request,
                                       const IdempotencyPolicy& policy);
 
 // ---- The owner reports ------------------------------------------------------------------------------------

@@ -40,40 +40,40 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 
 // ---- Requests and owners ----------------------------------------------------------------------------------
 
-std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
+std::optional<ClaimRequestEffects> IdempotencyTable::evaluate(Entry* own, const ClaimRequest& claim_request,
                                                          const IdempotencyPolicy& policy) {
-    if (own != nullptr && !would_forward(own->second.state, arrival, policy)) {
+    if (own != nullptr && !would_forward(own->second.state, claim_request, policy)) {
         // The request claims nothing, so it needs no generation.
-        const ArrivalStep step = outrider::idempotency::arrive(own->second.state, arrival, policy, {});
-        return ArrivalEffects{.persist = std::nullopt, .result = step.result, .awaited = own->first};
+        const ClaimRequestStep step = outrider::idempotency::claim(own->second.state, claim_request, policy, {});
+        return ClaimRequestEffects{.persist = std::nullopt, .result = step.result, .awaited = own->first};
     }
 
-    const auto [first, last] = holders_.equal_range(arrival.request.operation);
+    const auto [first, last] = holders_.equal_range(claim_request.request.operation);
     const auto found = std::find_if(first, last, [&](const Entry* entry) {
-        return entry != own && !entry->second.state.expired(arrival.now);
+        return entry != own && !entry->second.state.expired(claim_request.now);
     });
     if (found == last) return std::nullopt;
     const Entry* const holder = *found;
-    return ArrivalEffects{
+    return ClaimRequestEffects{
         .persist = std::nullopt,
-        .result = result_for_held_operation(holder->first, holder->second.state, arrival, policy),
+        .result = result_for_held_operation(holder->first, holder->second.state, claim_request, policy),
         .awaited = holder->first};
 }
 
-ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const IdempotencyPolicy& policy) {
-    const Digest& key = arrival.request.key;
-    Entry* entry = lookup_live(key, arrival.now);
-    if (entry != nullptr && is_stale(entry->second.state, arrival, policy)) {
+ClaimRequestEffects IdempotencyTable::claim(const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
+    const Digest& key = claim_request.request.key;
+    Entry* entry = lookup_live(key, claim_request.now);
+    if (entry != nullptr && is_stale(entry->second.state, claim_request, policy)) {
         erase(*entry);
         entry = nullptr;
     }
-    if (std::optional<ArrivalEffects> decided = evaluate(entry, arrival, policy)) return std::move(*decided);
+    if (std::optional<ClaimRequestEffects> decided = evaluate(entry, claim_request, policy)) return std::move(*decided);
 
     const Generation next{last_generation_.value + 1};
-    const KeyLabel& label = arrival.request.label;
+    const KeyLabel& label = claim_request.request.label;
     const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request);
-    if (!accepts(arrival.request) || !make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
-        const Instant room_at = std::max(arrival.now, next_due().value_or(arrival.now));
+    if (!accepts(claim_request.request) || !make_room(entry, label_bytes + limits_.reserve.value, claim_request.now)) {
+        const Instant room_at = std::max(claim_request.now, next_due().value_or(claim_request.now));
         return {.persist = std::nullopt, .result = StoreFull{room_at}};
     }
 
@@ -84,7 +84,7 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
     }
     note_dead_response(entry->second);
     untrack(*entry);
-    const ArrivalStep step = outrider::idempotency::arrive(entry->second.state, arrival, policy, next);
+    const ClaimRequestStep step = outrider::idempotency::claim(entry->second.state, claim_request, policy, next);
     reinsert(*entry);
     last_generation_ = next;
     return {record_of(key, entry->second.state, anchor_), step.result};

@@ -89,7 +89,7 @@ inline bool is_final(const KeyState& key) {
     return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_person;
 }
 
-struct ArrivalEffects {             // carried out in this order
+struct ClaimRequestEffects {             // carried out in this order
     std::optional<Record> persist;  // durable BEFORE forwarding
     ClaimResult result;
 
@@ -148,9 +148,9 @@ class IdempotencyTable {
     IdempotencyTable(const IdempotencyTable&) = delete;
     IdempotencyTable& operator=(const IdempotencyTable&) = delete;
 
-    // Decides what happens to a request, like arrive() in rules.h. The table also checks whether another key
+    // Decides what happens to a request, like claim() in rules.h. The table also checks whether another key
     // holds the operation, and returns StoreFull if a new key does not fit.
-    ArrivalEffects arrive(const Arrival& arrival, const IdempotencyPolicy& policy);
+    ClaimRequestEffects claim(const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
     // These apply an owner's report, like their namesakes in rules.h. A missing key gives kTooLate. A
     // response that does not fit gives kRecordedWithoutResponse.
@@ -351,7 +351,7 @@ class IdempotencyTable {
 
     // Returns the result for a duplicate, or nullopt if the request may claim its key. `own` is the entry of
     // that key, or null.
-    std::optional<ArrivalEffects> evaluate(Entry* own, const Arrival& arrival,
+    std::optional<ClaimRequestEffects> evaluate(Entry* own, const ClaimRequest& claim_request,
                                            const IdempotencyPolicy& policy);
 
     // Finishes a report that has changed the untracked `entry`. The entry is tracked again, or erased.

@@ -2,7 +2,7 @@
 // list holds only ids and reads no clock. Its caller owns the requests, and calls time_out() at
 // next_deadline(). One thread owns the list.
 //
-// A woken request is not handed an outcome; it calls arrive() again with its original arrival time. So if the
+// A woken request is not handed an outcome; it calls claim() again with its original arrival time. So if the
 // key was released or its outcome is unknown, the first waiter may become the next owner, and the others park
 // again in order.
 //

@@ -1,14 +1,14 @@
 // The interface of a key store, which keeps idempotency keys and their responses. Each [store.NAME] is one
 // Store, and every worker has its own StoreClient. rules/rules.h defines the states of a key.
 //
-// A request claims its key with arrive(). If the result is Forward, the request owns the key. The owner calls
+// A request claims its key with claim(). If the result is Forward, the request owns the key. The owner calls
 // the service, and then reports the outcome with settle().
 //
 // A duplicate of a request in flight is parked: it waits inside the store, whichever worker or sidecar sent
 // the first request. So callers get only final results.
 //
 // Invariants
-//   * Each arrive() and each settle() gets exactly one callback, on the client's loop, inside a Loop::Event,
+//   * Each claim() and each settle() gets exactly one callback, on the client's loop, inside a Loop::Event,
 //     and never before the function has returned. The Claimant must live until that callback or close().
 //   * A Claimant has at most one call outstanding.
 //   * on_claim_result(Forward) comes after the claim is durable. on_settled() comes after the report is
@@ -38,7 +38,7 @@ namespace outrider::idempotency {
 // A request with a key implements this interface to receive the store's results.
 class Claimant {
   public:
-    // Delivers the result of arrive(), which is never Wait. For StoreFailed and StoreFull, the claimant
+    // Delivers the result of claim(), which is never Wait. For StoreFailed and StoreFull, the claimant
     // applies the route's on_store_error.
     virtual void on_claim_result(const ClaimResult& result) = 0;
 
@@ -81,10 +81,10 @@ class StoreClient {
 
     // Tries to claim the request's key; Claimant::on_claim_result() follows. The client copies `request` and
     // `policy`. `arrived` is the loop time from which wait_timeout counts.
-    virtual void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+    virtual void claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                         Instant arrived) = 0;
 
-    // Stops an outstanding arrive() from waiting. The claimant still gets its result: Conflict if the request
+    // Stops an outstanding claim() from waiting. The claimant still gets its result: Conflict if the request
     // was parked, and otherwise any result, even Forward.
     virtual void cancel_request(Claimant& claimant) = 0;
 

@@ -80,7 +80,7 @@ ResponseHandle Upstream::handle(const Ref<Request>& request, ResponseSink& sink)
 // A fake store that calls back only when the test tells it to, and never from within a call.
 class Store final : public idempotency::StoreClient {
   public:
-    void arrive(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
+    void claim(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
                 const idempotency::IdempotencyPolicy&, Instant) override {
         open_.push_back({.claimant = &claimant, .key = request.key.hex(), .settles = false, .report = {}});
     }

@@ -138,7 +138,7 @@ class Archive {
     // Returns the result for a request whose key or operation (rules/key.h) is archived. That result is never
     // Forward. Returns nullopt if the archive does not forbid a claim, and StoreFailed until the archive is
     // loaded. `key_in_table` says that the table has a live entry for the request's key.
-    std::optional<ClaimResult> result_for(const Arrival& arrival, const IdempotencyPolicy& policy,
+    std::optional<ClaimResult> result_for(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
                                           bool key_in_table);
 
     // Returns true if result_for() would read the disk.

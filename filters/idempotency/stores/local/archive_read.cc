@@ -48,37 +48,37 @@ bool replaces_rejection(const ArchivedKey& entry, const ArchivedKey& other) {
 
 }  // namespace
 
-std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy,
+std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
                                                bool key_in_table) {
     const auto unreadable = [&](const Error& error) -> ClaimResult {
         // The index shows that there was an earlier request, but its outcome is lost. UnknownReason has no
         // value for damage, so kRestart is used instead.
         if (is_damage(error))
-            return OutcomeUnknown{.why = UnknownReason::kRestart, .until = arrival.now + policy.window};
-        report(error, arrival.now);
+            return OutcomeUnknown{.why = UnknownReason::kRestart, .until = claim_request.now + policy.window};
+        report(error, claim_request.now);
         // Until the archive is loaded, nothing is known about this key, so on_store_error decides.
         if (!loaded_) return StoreFailed{};
 
         read_problem_ = error.message;
-        read_failed_at_ = arrival.now;
+        read_failed_at_ = claim_request.now;
         // A pack probably has this key, so StoreFailed is unsafe: on_store_error could let the request
         // execute again. Report a conflict, although nothing is in flight. That makes the client retry, and
         // the disk may work by then.
         return Conflict{.why = ConflictReason::kInFlight};
     };
 
-    auto own = find(arrival.request.key, arrival.now);
+    auto own = find(claim_request.request.key, claim_request.now);
     if (!own) return unreadable(own.error());
     const auto yields = [&](const KeyState& archived) {
-        return archived.rejected && (key_in_table || would_forward(archived, arrival, policy));
+        return archived.rejected && (key_in_table || would_forward(archived, claim_request, policy));
     };
     if (own->empty() || yields(own->front().state)) {
         // The same request may have come with other credentials. It then has another key, but the same
         // operation (rules/key.h).
-        const auto holders = find(arrival.request.operation, arrival.now, kByOperation);
+        const auto holders = find(claim_request.request.operation, claim_request.now, kByOperation);
         if (!holders) return unreadable(holders.error());
         if (holders->empty()) return std::nullopt;
-        return result_for_held_operation(holders->front().id, holders->front().state, arrival, policy);
+        return result_for_held_operation(holders->front().id, holders->front().state, claim_request, policy);
     }
 
     ArchivedKey& key = own->front();
@@ -92,9 +92,9 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
             return unreadable(response.error());
         }
     }
-    // The request is no correction, so arrive() claims nothing. It needs no generation, and asks for no
+    // The request is no correction, so claim() claims nothing. It needs no generation, and asks for no
     // write.
-    return arrive(key.state, arrival, policy, Generation{}).result;
+    return claim(key.state, claim_request, policy, Generation{}).result;
 }
 
 bool Archive::may_have(const KeyedRequest& request) const {

@@ -18,7 +18,7 @@ LocalClient::~LocalClient() {
     close();
 }
 
-void LocalClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+void LocalClient::claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                          Instant arrived) {
     const bool full = outstanding_ >= store_.commands_max_;
     const Ticket ticket = take_slot(claimant, request.key);
@@ -165,7 +165,7 @@ void LocalClient::refuse(Reply reply) {
     });
 }
 
-// A callback may call arrive(), settle() or close() on this client.
+// A callback may call claim(), settle() or close() on this client.
 void LocalClient::deliver(const std::vector<Reply>& replies) {
     const std::shared_ptr<LocalStore::ClientHandle> handle = handle_;
     const Instant now = loop_.now();

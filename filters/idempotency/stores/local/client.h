@@ -31,7 +31,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     ~LocalClient() override;
 
     // StoreClient (../store.h) describes these functions.
-    void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+    void claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;

@@ -108,8 +108,8 @@ Result<std::unique_ptr<LocalEngine>> LocalEngine::open(const config::StoreSettin
 void LocalEngine::make_rounds() {
     LocalRounds::AskArchive ask_archive;
     if (settings_.kind == config::StoreKind::kLog) {
-        ask_archive = [this](const Arrival& arrival, const IdempotencyPolicy& policy, bool key_in_table) {
-            return archive_->result_for(arrival, policy, key_in_table);
+        ask_archive = [this](const ClaimRequest& claim_request, const IdempotencyPolicy& policy, bool key_in_table) {
+            return archive_->result_for(claim_request, policy, key_in_table);
         };
     }
     rounds_ = std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, env_.wall()},

@@ -102,28 +102,28 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     // The owner is in this process, so its lease lasts for the whole attempt and needs no renewal.
     command.policy.lease = command.policy.attempt;
     command.request.saw_in_flight = parked_since.has_value();
-    Arrival arrival{.request = std::move(command.request),
+    ClaimRequest claim_request{.request = std::move(command.request),
                     .token = command.token,
                     .arrived = command.arrived,
                     .now = now_};
 
-    std::optional<ClaimResult> archived = archived_result(arrival, command.policy);
+    std::optional<ClaimResult> archived = archived_result(claim_request, command.policy);
     if (archived) {
         reply(ticket, parked_since, std::move(*archived));
         return;
     }
 
-    ArrivalEffects effects = table_.arrive(arrival, command.policy);
+    ClaimRequestEffects effects = table_.claim(claim_request, command.policy);
     // With content-based deduplication, a new request stops the replays of its sender's other keys. This
     // happens when it first arrives, and again when it claims its key after a wait.
-    if (arrival.request.person && (!parked_since || effects.persist))
-        overtake(*arrival.request.person, arrival.request.key);
+    if (claim_request.request.person && (!parked_since || effects.persist))
+        overtake(*claim_request.request.person, claim_request.request.key);
 
     // StoreFull means that memory is full only if the archiver was not the one to reject the claim.
-    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(arrival.request);
+    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(claim_request.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
-        claims_.push_back({.key = arrival.request.key, .owner = forward->owner, .reply = replies_.size()});
+        claims_.push_back({.key = claim_request.request.key, .owner = forward->owner, .reply = replies_.size()});
         write(*effects.persist, forward->owner.generation);
         record_infos_.back().is_claim = true;
     }
@@ -133,7 +133,7 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
             reply(ticket, parked_since, Conflict{ConflictReason::kInFlight});
             return;
         }
-        command.request = std::move(arrival.request);
+        command.request = std::move(claim_request.request);
         waiter_of_.emplace(ticket, *id);
         parked_.emplace(waiter_number(*id), Parked{ticket, std::move(command), parked_since.value_or(now_)});
         return;
@@ -141,12 +141,12 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     reply(ticket, parked_since, std::move(effects.result));
 }
 
-std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
+std::optional<ClaimResult> LocalRounds::archived_result(const ClaimRequest& claim_request,
                                                         const IdempotencyPolicy& policy) {
-    if (!ask_archive_ || arrival.request.person) return std::nullopt;
-    const KeyState* const own = table_.find(arrival.request.key);
-    if (own != nullptr && !would_forward(*own, arrival, policy)) return std::nullopt;
-    return ask_archive_(arrival, policy, own != nullptr && !own->expired(arrival.now));
+    if (!ask_archive_ || claim_request.request.person) return std::nullopt;
+    const KeyState* const own = table_.find(claim_request.request.key);
+    if (own != nullptr && !would_forward(*own, claim_request, policy)) return std::nullopt;
+    return ask_archive_(claim_request, policy, own != nullptr && !own->expired(claim_request.now));
 }
 
 void LocalRounds::cancel_request(Ticket ticket) {

@@ -49,7 +49,7 @@ struct Ticket {
     friend auto operator<=>(const Ticket&, const Ticket&) = default;
 };
 
-// Carries StoreClient::arrive(). The reply is a ClaimResult.
+// Carries StoreClient::claim(). The reply is a ClaimResult.
 struct ClaimCommand {
     KeyedRequest request;
     IdempotencyPolicy policy;
@@ -123,7 +123,7 @@ class LocalRounds {
 
     // Returns the result for a request whose key or operation has left the table, or else nullopt. See
     // Archive::result_for().
-    using AskArchive = std::function<std::optional<ClaimResult>(const Arrival&, const IdempotencyPolicy&,
+    using AskArchive = std::function<std::optional<ClaimResult>(const ClaimRequest&, const IdempotencyPolicy&,
                                                                 bool key_in_table)>;
 
     // `anchor` and `secret` go to the IdempotencyTable.
@@ -252,7 +252,7 @@ class LocalRounds {
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
 
     // Asks the archive about each request that the table might forward. A person's key is never archived.
-    std::optional<ClaimResult> archived_result(const Arrival& arrival, const IdempotencyPolicy& policy);
+    std::optional<ClaimResult> archived_result(const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
     void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);

@@ -195,11 +195,11 @@ RedisTransaction::Step RedisTransaction::decide() {
 
 RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
-    const Arrival arrival{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
+    const ClaimRequest claim_request{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
     if (person()) {
         // The `person` entry names the claim of that user's latest write.
         key_.overtaken = entries_[kOperation].found != std::to_string(key_.owner.token.value);
-        if (key_is_absent() || is_stale(key_, arrival, policy)) return claim_content();
+        if (key_is_absent() || is_stale(key_, claim_request, policy)) return claim_content();
         // The user has sent A, then B, and now A again while the first A is in flight. This request waits,
         // but it also overtakes B, so that B is no longer replayed.
         if (key_.overtaken && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
@@ -208,14 +208,14 @@ RedisTransaction::Step RedisTransaction::claim() {
         }
     }
 
-    const bool forwards = would_forward(key_, arrival, policy);
+    const bool forwards = would_forward(key_, claim_request, policy);
     if (forwards && operation_is_held())
-        return reply_to_duplicate(result_for_held_operation(*holder_id_, holder_, arrival, policy),
+        return reply_to_duplicate(result_for_held_operation(*holder_id_, holder_, claim_request, policy),
                                   *holder_id_, holder_);
 
     // A correction starts at the first generation, because claimed_key() takes any other for a re-execution.
     if (key_is_absent() || (forwards && key_.rejected)) key_ = KeyState{};
-    const ArrivalStep step = arrive(key_, arrival, policy, Generation{key_.owner.generation.value + 1});
+    const ClaimRequestStep step = idempotency::claim(key_, claim_request, policy, Generation{key_.owner.generation.value + 1});
     if (step.write == Write::kNothing) return reply_to_duplicate(step.result, request.key, key_);
 
     expiry_.reset();
@@ -278,7 +278,7 @@ KeyState RedisTransaction::claimed_key() const {
     const auto& [request, policy, token] = input_.claim;
     const Instant sent = kRedisNow - age_;
     KeyState key;
-    arrive(key, {.request = request, .token = token, .arrived = sent, .now = sent}, policy,
+    idempotency::claim(key, {.request = request, .token = token, .arrived = sent, .now = sent}, policy,
            std::max(input_.generation, kFirstExecution));
     key.reexecution = input_.generation > kFirstExecution;
     return key;

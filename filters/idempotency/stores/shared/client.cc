@@ -62,7 +62,7 @@ void SharedClient::on_connection_lost() {
 
 // ---- Claims -----------------------------------------------------------------------------------------------
 
-void SharedClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+void SharedClient::claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                           Instant arrived) {
     if (backend_ == nullptr) return;
 

@@ -50,7 +50,7 @@ class SharedClient final : public StoreClient,
                  const StoreMetrics& metrics, const BackendFactory& make_backend);
     ~SharedClient() override;
 
-    void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+    void claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;

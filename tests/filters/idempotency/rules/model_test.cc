@@ -199,14 +199,14 @@ class World {
     void ask(std::uint64_t id) {
         const Client& client = clients_.at(id);
         Key& key = keys_.at(client.key);
-        const Arrival arrival{{client.key, client.fingerprint, client.key},
+        const ClaimRequest claim_request{{client.key, client.fingerprint, client.key},
                               {++last_token_},
                               process_time(client.arrived),
                               now()};
         const KeyState* const before = table_->find(client.key);
         const bool rejected = before != nullptr && before->rejected && !before->expired(now());
         const bool corrects = rejected && before->fingerprint != client.fingerprint;
-        ArrivalEffects effects = table_->arrive(arrival, key.policy);
+        ClaimRequestEffects effects = table_->claim(claim_request, key.policy);
         if (rejected && !std::holds_alternative<StoreFull>(effects.result)) {
             EXPECT_EQ(std::holds_alternative<Forward>(effects.result), corrects);
             seen_.corrected += corrects;

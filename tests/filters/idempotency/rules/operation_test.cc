@@ -29,7 +29,7 @@ class Operations : public testing::Test {
   protected:
     template <typename V>
     bool gets(const KeyedRequest& request) {
-        last_ = table_->arrive({request, {++tokens_}, now_, now_}, policy_);
+        last_ = table_->claim({request, {++tokens_}, now_, now_}, policy_);
         write(last_.persist);
         if (const auto* forward = std::get_if<Forward>(&last_.result)) owner_ = forward->owner;
         return std::holds_alternative<V>(last_.result);
@@ -50,7 +50,7 @@ class Operations : public testing::Test {
     std::optional<IdempotencyTable> table_{std::in_place, TableLimits{}, kAnchor, 1};
     IdempotencyPolicy policy_{.window = 1h, .attempt = 30s, .lease = 30s};
     Instant now_ = t0;
-    ArrivalEffects last_;
+    ClaimRequestEffects last_;
     Owner owner_;
     std::uint64_t tokens_ = 0;
     std::vector<std::string> log_;

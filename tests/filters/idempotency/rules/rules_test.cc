@@ -74,10 +74,10 @@ struct IdempotencyCase : testing::Test {
     Owner owner;  // of the last Forward
     Write written = Write::kNothing;
 
-    std::string arrive_since(Duration came, Duration now, std::uint8_t payload = 1) {
-        const Arrival arrival{{{}, digest_of(payload), {}}, {100 + ++arrivals}, t0 + came, t0 + now};
-        const bool forwards = would_forward(key, arrival, policy);
-        const ArrivalStep step = arrive(key, arrival, policy, {arrivals});
+    std::string claim_since(Duration came, Duration now, std::uint8_t payload = 1) {
+        const ClaimRequest claim_request{{{}, digest_of(payload), {}}, {100 + ++arrivals}, t0 + came, t0 + now};
+        const bool forwards = would_forward(key, claim_request, policy);
+        const ClaimRequestStep step = claim(key, claim_request, policy, {arrivals});
         const Forward* const forward = std::get_if<Forward>(&step.result);
         EXPECT_EQ(forwards, forward != nullptr);
         EXPECT_EQ(step.write, forwards ? Write::kState : Write::kNothing);
@@ -85,11 +85,11 @@ struct IdempotencyCase : testing::Test {
             owner = forward->owner;
             EXPECT_EQ(key.phase, KeyPhase::kInFlight);
             EXPECT_EQ(key.owner, owner);
-            EXPECT_EQ(forward->attempt_end, arrival.now + policy.attempt);
+            EXPECT_EQ(forward->attempt_end, claim_request.now + policy.attempt);
         }
         return std::visit(Namer{}, step.result);
     }
-    std::string arrive_at(Duration now, std::uint8_t payload = 1) { return arrive_since(now, now, payload); }
+    std::string claim_at(Duration now, std::uint8_t payload = 1) { return claim_since(now, now, payload); }
 
     std::string settled(const OwnerStep& step) {
         written = step.write;
@@ -129,7 +129,7 @@ struct IdempotencyCase : testing::Test {
 };
 
 TEST_F(IdempotencyCase, TheFirstUseIsForwardedOnceItsClaimIsWritten) {
-    EXPECT_EQ(arrive_at(0s), "forward 1");
+    EXPECT_EQ(claim_at(0s), "forward 1");
     EXPECT_EQ(owner, (Owner{{101}, {1}}));
     EXPECT_EQ(complete(owner, 1s, 201, "made"), "recorded");
     EXPECT_EQ(written, Write::kState);
@@ -137,101 +137,101 @@ TEST_F(IdempotencyCase, TheFirstUseIsForwardedOnceItsClaimIsWritten) {
 }
 
 TEST_F(IdempotencyCase, ADoneKeyIsReplayedUntilItsWindowIsOver) {
-    arrive_at(0s);
+    claim_at(0s);
     complete(owner, 1s, 201, "made");
-    EXPECT_EQ(arrive_at(1s), "replay 201 made");
-    EXPECT_EQ(arrive_at(1h - 1ns), "replay 201 made");
-    EXPECT_EQ(arrive_at(1h), "forward 4");
+    EXPECT_EQ(claim_at(1s), "replay 201 made");
+    EXPECT_EQ(claim_at(1h - 1ns), "replay 201 made");
+    EXPECT_EQ(claim_at(1h), "forward 4");
 }
 
 // A 5xx response from the service is recorded like any other response.
 TEST_F(IdempotencyCase, EveryStatusThatIsReportedIsRecorded) {
     for (const std::uint16_t status : {200, 204, 302, 400, 404, 429, 499, 500, 503, 599}) {
         key = {};
-        arrive_at(0s);
+        claim_at(0s);
         EXPECT_EQ(complete(owner, 1s, status, "x"), "recorded") << status;
-        EXPECT_EQ(arrive_at(2s), "replay " + std::to_string(status) + " x");
+        EXPECT_EQ(claim_at(2s), "replay " + std::to_string(status) + " x");
     }
 }
 
 TEST_F(IdempotencyCase, AnotherPayloadIsAMismatchInEveryState) {
-    arrive_at(0s, 1);
-    EXPECT_EQ(arrive_at(1s, 2), "422");
+    claim_at(0s, 1);
+    EXPECT_EQ(claim_at(1s, 2), "422");
     const KeyState in_flight = key;
 
     complete(owner, 2s, 200, "x");
-    EXPECT_EQ(arrive_at(3s, 2), "422");
+    EXPECT_EQ(claim_at(3s, 2), "422");
 
     key = in_flight;
     complete_too_large(owner, 2s, 200);
-    EXPECT_EQ(arrive_at(3s, 2), "422");
+    EXPECT_EQ(claim_at(3s, 2), "422");
 
     for (const OnLostOwner on_lost_owner : {OnLostOwner::kReject, OnLostOwner::kReexecute}) {
         policy.on_lost_owner = on_lost_owner;
         key = in_flight;
-        EXPECT_EQ(arrive_at(31s, 2), "422");
+        EXPECT_EQ(claim_at(31s, 2), "422");
         abort_at(owner, 2s);
-        EXPECT_EQ(arrive_at(3s, 2), "422");
+        EXPECT_EQ(claim_at(3s, 2), "422");
     }
-    EXPECT_EQ(arrive_at(1h, 2).substr(0, 7), "forward");
+    EXPECT_EQ(claim_at(1h, 2).substr(0, 7), "forward");
 }
 
 // With `wait`, a duplicate waits for the original request and gets the same response. It gets a 409 after
 // wait_timeout.
 TEST_F(IdempotencyCase, ADuplicateInFlightWaits) {
-    arrive_at(0s);
-    EXPECT_EQ(arrive_at(1s), "wait 11000");
-    EXPECT_EQ(arrive_since(1s, 5s), "wait 11000");
+    claim_at(0s);
+    EXPECT_EQ(claim_at(1s), "wait 11000");
+    EXPECT_EQ(claim_since(1s, 5s), "wait 11000");
     complete(owner, 6s, 200, "x");
-    EXPECT_EQ(arrive_since(1s, 6s), "replay 200 x");
+    EXPECT_EQ(claim_since(1s, 6s), "replay 200 x");
 }
 
 TEST_F(IdempotencyCase, ADuplicateThatWaitedTooLongIsAConflict) {
-    arrive_at(0s);
-    EXPECT_EQ(arrive_since(1s, 11s - 1ns), "wait 11000");
-    EXPECT_EQ(arrive_since(1s, 11s), "409 waited too long");
+    claim_at(0s);
+    EXPECT_EQ(claim_since(1s, 11s - 1ns), "wait 11000");
+    EXPECT_EQ(claim_since(1s, 11s), "409 waited too long");
     policy.wait_timeout = 0s;
-    EXPECT_EQ(arrive_at(12s), "409 waited too long");
+    EXPECT_EQ(claim_at(12s), "409 waited too long");
 }
 
 TEST_F(IdempotencyCase, ADuplicateInFlightIsAConflictWhenThePolicySaysSo) {
     policy.in_flight = InFlightPolicy::kConflict;
-    arrive_at(0s);
-    EXPECT_EQ(arrive_at(1s), "409 in flight");
+    claim_at(0s);
+    EXPECT_EQ(claim_at(1s), "409 in flight");
     complete(owner, 6s, 200, "x");
-    EXPECT_EQ(arrive_at(7s), "replay 200 x");
+    EXPECT_EQ(claim_at(7s), "replay 200 x");
 }
 
 TEST_F(IdempotencyCase, ARequestThatNeverLeftReleasesItsKey) {
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(release(owner, 1s), "released");
     EXPECT_EQ(written, Write::kReleased);
     EXPECT_EQ(key.phase, KeyPhase::kAbsent);
     // The waiting duplicates try again: the first one runs, with any payload, and the next one waits for it.
-    EXPECT_EQ(arrive_since(0s, 1s, 2), "forward 2");
-    EXPECT_EQ(arrive_since(0s, 1s, 2), "wait 10000");
+    EXPECT_EQ(claim_since(0s, 1s, 2), "forward 2");
+    EXPECT_EQ(claim_since(0s, 1s, 2), "wait 10000");
 }
 
 // The connection is lost after the request was sent. With `reject`, duplicates get a 409 until the key's TTL
 // ends.
 TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheWindowIsOver) {
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(abort_at(owner, 1s), "unknown");
     EXPECT_EQ(written, Write::kState);
-    EXPECT_EQ(arrive_at(2s), "409 unknown: cut");
-    EXPECT_EQ(arrive_at(1h - 1ns), "409 unknown: cut");
-    EXPECT_EQ(arrive_at(1h), "forward 4");
+    EXPECT_EQ(claim_at(2s), "409 unknown: cut");
+    EXPECT_EQ(claim_at(1h - 1ns), "409 unknown: cut");
+    EXPECT_EQ(claim_at(1h), "forward 4");
 }
 
 TEST_F(IdempotencyCase, AWindowMayCountFromTheResponse) {
     policy.window = 10s;
     policy.window_from_response = true;
-    arrive_at(0s);
+    claim_at(0s);
     const KeyState in_flight = key;
     for (const Duration response : {1s, 25s}) {
         key = in_flight;
         complete(in_flight.owner, response, 200, "x");
-        EXPECT_EQ(arrive_at(response + 10s - 1ns), "replay 200 x");
+        EXPECT_EQ(claim_at(response + 10s - 1ns), "replay 200 x");
         EXPECT_EQ(phase_at(key, t0 + response + 10s), KeyPhase::kAbsent);
         EXPECT_LE(key.attempt_end, key.expires) << "a record needs this order";
     }
@@ -244,11 +244,11 @@ TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownOutcomeKeys) {
     for (const Resolution::Outcome resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
         key = {};
         EXPECT_EQ(resolve(key, resolution, t0), Resolved::kAbsent);
-        arrive_at(0s);
+        claim_at(0s);
         EXPECT_EQ(resolve(key, resolution, t0 + 30s - 1ns), Resolved::kNotUnknown);
         complete(owner, 1s, 200, "x");
         EXPECT_EQ(resolve(key, resolution, t0 + 40s), Resolved::kNotUnknown);
-        EXPECT_EQ(arrive_at(41s), "replay 200 x");
+        EXPECT_EQ(claim_at(41s), "replay 200 x");
         EXPECT_EQ(resolve(key, resolution, t0 + 1h), Resolved::kAbsent);
     }
 }
@@ -256,12 +256,12 @@ TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownOutcomeKeys) {
 TEST_F(IdempotencyCase, ForceFreesADoneKeyButNoRequestThatMayStillRun) {
     const auto force = [&](Duration now) { return resolve(key, Resolution::kForceNotExecuted, t0 + now); };
     EXPECT_EQ(force(0s), Resolved::kAbsent);
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(force(1s), Resolved::kNotUnknown);
     complete(owner, 1s, 500, "x");
     EXPECT_EQ(force(2s), Resolved::kResolved);
     EXPECT_EQ(key.phase, KeyPhase::kAbsent);
-    arrive_at(3s);
+    claim_at(3s);
     abort_at(owner, 4s);
     EXPECT_EQ(force(3s + policy.attempt - 1ns), Resolved::kTooEarly);
     EXPECT_EQ(force(3s + policy.attempt), Resolved::kResolved);
@@ -271,99 +271,99 @@ TEST_F(IdempotencyCase, NotExecutedWaitsForTheEndOfTheAttempt) {
     policy.lease = 5s;
     for (const bool reported : {false, true}) {
         key = {};
-        arrive_at(0s);
+        claim_at(0s);
         if (reported) abort_at(owner, 3s);
         EXPECT_EQ(not_executed(30s - 1ns), Resolved::kTooEarly);
-        EXPECT_EQ(arrive_at(30s - 1ns).substr(0, 11), "409 unknown");
+        EXPECT_EQ(claim_at(30s - 1ns).substr(0, 11), "409 unknown");
         EXPECT_EQ(not_executed(30s), Resolved::kResolved);
-        EXPECT_EQ(arrive_at(30s).substr(0, 7), "forward");
+        EXPECT_EQ(claim_at(30s).substr(0, 7), "forward");
     }
 }
 
 TEST_F(IdempotencyCase, ResolvingAsExecutedCompletesTheKeyAndOnlyALateResponseChangesIt) {
     policy.lease = 5s;
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(executed(5s), Resolved::kResolved);
     EXPECT_FALSE(renew(owner, 6s));
     EXPECT_EQ(release(owner, 6s), "too late");
     EXPECT_EQ(abort_at(owner, 6s), "too late");
     EXPECT_EQ(complete(Owner{}, 6s, 200, "x"), "too late");
-    EXPECT_EQ(arrive_at(40s), "409 done 0");
+    EXPECT_EQ(claim_at(40s), "409 done 0");
     EXPECT_EQ(completed(key, owner, {.status = 400, .response = nullptr, .rejected = true}, t0 + 41s).settled,
               Settled::kRecordedWithoutResponse);
-    EXPECT_EQ(arrive_at(42s), "409 done 400");
+    EXPECT_EQ(claim_at(42s), "409 done 400");
     EXPECT_TRUE(key.holds_operation());
 }
 
 TEST_F(IdempotencyCase, WithReexecuteTheNextDuplicateRunsAtTheEndOfTheAttempt) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    arrive_at(0s);
+    claim_at(0s);
     abort_at(owner, 1s);
-    EXPECT_EQ(arrive_at(2s), "wait 12000");
-    EXPECT_EQ(arrive_since(2s, 12s), "409 waited too long");
-    EXPECT_EQ(arrive_at(30s - 1ns), "wait 30000");
+    EXPECT_EQ(claim_at(2s), "wait 12000");
+    EXPECT_EQ(claim_since(2s, 12s), "409 waited too long");
+    EXPECT_EQ(claim_at(30s - 1ns), "wait 30000");
     policy.in_flight = InFlightPolicy::kConflict;
-    EXPECT_EQ(arrive_at(30s - 1ns), "409 in flight");
-    EXPECT_EQ(arrive_at(30s), "reexecute 6");
-    EXPECT_EQ(arrive_at(31s), "409 in flight");
+    EXPECT_EQ(claim_at(30s - 1ns), "409 in flight");
+    EXPECT_EQ(claim_at(30s), "reexecute 6");
+    EXPECT_EQ(claim_at(31s), "409 in flight");
     EXPECT_EQ(complete(owner, 32s, 200, "second"), "recorded");
-    EXPECT_EQ(arrive_at(33s), "replay 200 second");
+    EXPECT_EQ(claim_at(33s), "replay 200 second");
     EXPECT_EQ(key.expires, t0 + 30s + 1h);
 }
 
 TEST_F(IdempotencyCase, UnsentReexecutionReturnsToUnknownAndDelaysNoOther) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    arrive_at(0s);
+    claim_at(0s);
     abort_at(owner, 1s);
-    arrive_at(32s);
+    claim_at(32s);
     EXPECT_EQ(release(owner, 33s), "released");
     EXPECT_EQ(written, Write::kState);
-    EXPECT_EQ(arrive_at(34s), "reexecute 3");
+    EXPECT_EQ(claim_at(34s), "reexecute 3");
     release(owner, 35s);
     policy.on_lost_owner = OnLostOwner::kReject;
-    EXPECT_EQ(arrive_at(36s), "409 unknown: cut");
+    EXPECT_EQ(claim_at(36s), "409 unknown: cut");
 }
 
 TEST_F(IdempotencyCase, OnlyADeduplicatedRetryRunsBeforeTheEndOfTheAttempt) {
     policy.on_lost_owner = OnLostOwner::kDeduplicated;
-    arrive_at(0s);
-    EXPECT_EQ(arrive_at(1s), "wait 11000");
+    claim_at(0s);
+    EXPECT_EQ(claim_at(1s), "wait 11000");
     abort_at(owner, 1s);
-    EXPECT_EQ(arrive_at(2s), "reexecute 3");
+    EXPECT_EQ(claim_at(2s), "reexecute 3");
 
     // The first attempt may still run, although the second was never sent.
     EXPECT_EQ(release(owner, 3s), "released");
     EXPECT_EQ(resolve(key, Resolution::kNotExecuted, t0 + 4s), Resolved::kTooEarly);
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    EXPECT_EQ(arrive_at(4s), "wait 14000");
+    EXPECT_EQ(claim_at(4s), "wait 14000");
 }
 
 TEST_F(IdempotencyCase, WithReleaseOnlyADoneKeyOutlivesItsAttempt) {
     policy.on_lost_owner = OnLostOwner::kRelease;
-    arrive_at(0s);
+    claim_at(0s);
     const KeyState in_flight = key;
-    EXPECT_EQ(arrive_at(30s), "forward 2");
+    EXPECT_EQ(claim_at(30s), "forward 2");
 
     key = in_flight;
     abort_at(key.owner, 1s);
     const KeyState cut = key;
-    EXPECT_EQ(arrive_at(30s - 1ns), "409 unknown: cut");
-    EXPECT_EQ(arrive_at(30s), "forward 4");
+    EXPECT_EQ(claim_at(30s - 1ns), "409 unknown: cut");
+    EXPECT_EQ(claim_at(30s), "forward 4");
 
     key = in_flight;
     complete(key.owner, 1s, 200, "x");
-    EXPECT_EQ(arrive_at(1h - 1ns), "replay 200 x");
-    EXPECT_EQ(arrive_at(1h), "forward 6");
+    EXPECT_EQ(claim_at(1h - 1ns), "replay 200 x");
+    EXPECT_EQ(claim_at(1h), "forward 6");
 
     key = cut;
     EXPECT_EQ(executed(2s), Resolved::kResolved);
-    EXPECT_EQ(arrive_at(1h - 1ns), "409 done 0");
+    EXPECT_EQ(claim_at(1h - 1ns), "409 done 0");
 }
 
 TEST_F(IdempotencyCase, ALeaseIsRenewedUntilTheEndOfTheAttempt) {
     policy.lease = 10s;
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(key.lease_end, t0 + 10s);
     EXPECT_TRUE(renew(owner, 5s));
     EXPECT_TRUE(renew(owner, 4s));
@@ -371,20 +371,20 @@ TEST_F(IdempotencyCase, ALeaseIsRenewedUntilTheEndOfTheAttempt) {
     EXPECT_TRUE(renew(owner, 29s));
     EXPECT_EQ(key.lease_end, t0 + 30s);
     EXPECT_FALSE(renew(owner, 30s));
-    EXPECT_EQ(arrive_at(30s), "409 unknown: lease");
+    EXPECT_EQ(claim_at(30s), "409 unknown: lease");
 }
 
 TEST_F(IdempotencyCase, ARenewalRevivesAPassedLeaseButNoSettledClaim) {
     policy.lease = 10s;
-    arrive_at(0s);
+    claim_at(0s);
     const KeyState in_flight = key;
     for (const bool lapsed : {false, true}) {
         key = in_flight;
         if (lapsed) lapse(key, t0 + 10s);
         EXPECT_FALSE(renew({{owner.token.value + 1}, owner.generation}, 11s));
-        EXPECT_EQ(arrive_at(11s), "409 unknown: lease");
+        EXPECT_EQ(claim_at(11s), "409 unknown: lease");
         EXPECT_TRUE(renew(owner, 12s));
-        EXPECT_EQ(arrive_at(13s), "wait 23000");
+        EXPECT_EQ(claim_at(13s), "wait 23000");
     }
     key = in_flight;
     abort_at(owner, 1s);
@@ -398,41 +398,41 @@ TEST_F(IdempotencyCase, ARenewalRevivesAPassedLeaseButNoSettledClaim) {
 }
 
 TEST_F(IdempotencyCase, WhenItsLeaseHasPassedAKeyIsUnknown) {
-    arrive_at(0s);
-    EXPECT_EQ(arrive_at(30s - 1ns), "wait 39999");
-    EXPECT_EQ(arrive_at(30s), "409 unknown: lease");
+    claim_at(0s);
+    EXPECT_EQ(claim_at(30s - 1ns), "wait 39999");
+    EXPECT_EQ(claim_at(30s), "409 unknown: lease");
     EXPECT_FALSE(lapse(key, t0 + 30s - 1ns));
     EXPECT_TRUE(lapse(key, t0 + 30s));
     EXPECT_FALSE(lapse(key, t0 + 30s));
     EXPECT_EQ(key.phase, KeyPhase::kUnknown);
-    EXPECT_EQ(arrive_at(30s), "409 unknown: lease");
+    EXPECT_EQ(claim_at(30s), "409 unknown: lease");
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    EXPECT_EQ(arrive_at(30s), "reexecute 5");
+    EXPECT_EQ(claim_at(30s), "reexecute 5");
 }
 
 // An owner whose lease has expired has an outdated generation, so it cannot overwrite its successor's result.
 TEST_F(IdempotencyCase, ALateOwnerCannotOverwrite) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    arrive_at(0s);
+    claim_at(0s);
     const Owner late = owner;
-    EXPECT_EQ(arrive_at(30s), "reexecute 2");
+    EXPECT_EQ(claim_at(30s), "reexecute 2");
     EXPECT_EQ(complete(late, 31s, 200, "late"), "too late");
     EXPECT_EQ(release(late, 31s), "too late");
     EXPECT_EQ(abort_at(late, 31s), "too late");
-    EXPECT_EQ(arrive_at(32s), "wait 42000");
+    EXPECT_EQ(claim_at(32s), "wait 42000");
     EXPECT_EQ(complete(owner, 33s, 200, "second"), "recorded");
     EXPECT_EQ(complete(late, 34s, 200, "late"), "too late");
-    EXPECT_EQ(arrive_at(35s), "replay 200 second");
+    EXPECT_EQ(claim_at(35s), "replay 200 second");
 }
 
 TEST_F(IdempotencyCase, ALateOwnerOfAResolvedOrExpiredKeyChangesNothing) {
-    arrive_at(0s);
+    claim_at(0s);
     const Owner late = owner;
     EXPECT_EQ(not_executed(30s), Resolved::kResolved);
     EXPECT_EQ(complete(late, 31s, 200, "late"), "too late");
-    EXPECT_EQ(arrive_at(32s), "forward 2");
+    EXPECT_EQ(claim_at(32s), "forward 2");
     EXPECT_EQ(complete(late, 33s, 200, "late"), "too late");
-    EXPECT_EQ(arrive_at(33s), "wait 43000");
+    EXPECT_EQ(claim_at(33s), "wait 43000");
     EXPECT_EQ(complete(owner, 32s + 1h, 200, "x"), "too late");
 }
 
@@ -440,59 +440,59 @@ TEST_F(IdempotencyCase, ALateOwnerOfAResolvedOrExpiredKeyChangesNothing) {
 TEST_F(IdempotencyCase, ALateOwnerWithoutSuccessorSettlesItsKey) {
     for (const bool lapsed : {false, true}) {
         key = {};
-        arrive_at(0s);
+        claim_at(0s);
         const KeyState in_flight = key;
         if (lapsed) lapse(key, t0 + 30s);
-        EXPECT_EQ(arrive_at(31s), "409 unknown: lease");
+        EXPECT_EQ(claim_at(31s), "409 unknown: lease");
         EXPECT_EQ(complete(owner, 32s, 200, "late"), "recorded");
-        EXPECT_EQ(arrive_at(33s), "replay 200 late");
+        EXPECT_EQ(claim_at(33s), "replay 200 late");
 
         key = in_flight;
         if (lapsed) lapse(key, t0 + 30s);
         EXPECT_EQ(release(owner, 32s), "released");
-        EXPECT_EQ(arrive_at(33s).substr(0, 7), "forward");
+        EXPECT_EQ(claim_at(33s).substr(0, 7), "forward");
     }
 }
 
 TEST_F(IdempotencyCase, AnotherTokenOrGenerationIsNotTheOwner) {
-    arrive_at(0s);
+    claim_at(0s);
     for (const Owner& other : {Owner{owner.token, {owner.generation.value + 1}},
                                Owner{{owner.token.value + 1}, owner.generation}, Owner{}}) {
         EXPECT_EQ(complete(other, 1s, 200, "x"), "too late");
         EXPECT_EQ(release(other, 1s), "too late");
         EXPECT_EQ(abort_at(other, 1s), "too late");
     }
-    EXPECT_EQ(arrive_at(2s), "wait 12000");
+    EXPECT_EQ(claim_at(2s), "wait 12000");
 }
 
 TEST_F(IdempotencyCase, ADoneKeyIsImmutable) {
-    arrive_at(0s);
+    claim_at(0s);
     complete(owner, 1s, 200, "x");
     EXPECT_EQ(complete(owner, 2s, 500, "y"), "too late");
     EXPECT_EQ(release(owner, 2s), "too late");
     EXPECT_EQ(abort_at(owner, 2s), "too late");
-    EXPECT_EQ(arrive_at(3s), "replay 200 x");
+    EXPECT_EQ(claim_at(3s), "replay 200 x");
 }
 
 // A response above max_response is not stored. Duplicates get a 409 that says the request was executed.
 TEST_F(IdempotencyCase, AResponseThatIsTooLargeIsDoneButNotReplayable) {
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(complete_too_large(owner, 1s, 207), "recorded without response");
     EXPECT_EQ(written, Write::kState);
-    EXPECT_EQ(arrive_at(2s), "409 done 207");
+    EXPECT_EQ(claim_at(2s), "409 done 207");
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    EXPECT_EQ(arrive_at(1h - 1ns), "409 done 207");
-    EXPECT_EQ(arrive_at(1h), "forward 4");
+    EXPECT_EQ(claim_at(1h - 1ns), "409 done 207");
+    EXPECT_EQ(claim_at(1h), "forward 4");
 }
 
 TEST_F(IdempotencyCase, AKeyNeverExpiresBeforeTheEndOfItsAttempt) {
     policy.window = 5s;
-    arrive_at(0s);
+    claim_at(0s);
     EXPECT_EQ(key.expires, key.attempt_end);
-    EXPECT_EQ(arrive_at(29s), "wait 39000");
+    EXPECT_EQ(claim_at(29s), "wait 39000");
     complete(owner, 29s, 200, "x");
-    EXPECT_EQ(arrive_at(30s - 1ns), "replay 200 x");
-    EXPECT_EQ(arrive_at(30s), "forward 4");
+    EXPECT_EQ(claim_at(30s - 1ns), "replay 200 x");
+    EXPECT_EQ(claim_at(30s), "forward 4");
 }
 
 }  // namespace

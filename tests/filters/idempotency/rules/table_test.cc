@@ -41,12 +41,12 @@ struct IdempotencyTableCase : testing::Test {
     static ResolveEffects free_key(IdempotencyTable& table, std::uint64_t key, Instant now) {
         return table.resolve(digest_of(key), Resolution::kNotExecuted, now);
     }
-    ArrivalEffects arrive(IdempotencyTable& table, std::uint64_t key, Instant now) {
+    ClaimRequestEffects claim(IdempotencyTable& table, std::uint64_t key, Instant now) {
         const KeyedRequest request{digest_of(key), digest_of(0), digest_of(key), {}, label};
-        return table.arrive({request, {++tokens}, now, now}, policy);
+        return table.claim({request, {++tokens}, now, now}, policy);
     }
-    Owner claim(IdempotencyTable& table, std::uint64_t key, Instant now) {
-        const ArrivalEffects effects = arrive(table, key, now);
+    Owner acquire(IdempotencyTable& table, std::uint64_t key, Instant now) {
+        const ClaimRequestEffects effects = claim(table, key, now);
         const Forward* const forward = std::get_if<Forward>(&effects.result);
         EXPECT_NE(forward, nullptr) << key;
         return forward != nullptr ? forward->owner : Owner{};
@@ -59,7 +59,7 @@ struct IdempotencyTableCase : testing::Test {
 
 TEST_F(IdempotencyTableCase, ArrivalPersistsOnlyAClaim) {
     IdempotencyTable table({}, kAnchor, 1);
-    const ArrivalEffects first = arrive(table, 1, t0 + 5s);
+    const ClaimRequestEffects first = claim(table, 1, t0 + 5s);
     ASSERT_TRUE(std::holds_alternative<Forward>(first.result));
     ASSERT_TRUE(first.persist.has_value());
     const auto& record = std::get<InFlightRecord>(*first.persist);
@@ -70,16 +70,16 @@ TEST_F(IdempotencyTableCase, ArrivalPersistsOnlyAClaim) {
     EXPECT_EQ(record.stored.claimed.unix_micros, kAnchor.wall.unix_micros + 5'000'000);
     EXPECT_EQ(record.stored.expires.unix_micros, kAnchor.wall.unix_micros + 3'605'000'000);
 
-    const ArrivalEffects second = arrive(table, 1, t0 + 6s);
+    const ClaimRequestEffects second = claim(table, 1, t0 + 6s);
     EXPECT_TRUE(std::holds_alternative<Wait>(second.result));
     EXPECT_FALSE(second.persist.has_value());
 }
 
 TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
     IdempotencyTable table({}, kAnchor, 1);
-    const Owner done = claim(table, 1, t0);
-    const Owner released = claim(table, 2, t0);
-    const Owner aborted = claim(table, 3, t0);
+    const Owner done = acquire(table, 1, t0);
+    const Owner released = acquire(table, 2, t0);
+    const Owner aborted = acquire(table, 3, t0);
 
     const OwnerEffects recorded = table.completed(digest_of(1), done, {201, body_of(3)}, t0 + 1s);
     EXPECT_EQ(std::get<DoneRecord>(*recorded.persist).response->body, "xxx");
@@ -105,13 +105,13 @@ TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
 
 TEST_F(IdempotencyTableCase, GenerationsAreNotUsedAgainAfterAKeyIsGone) {
     IdempotencyTable table({}, kAnchor, 1);
-    const Owner first = claim(table, 1, t0);
+    const Owner first = acquire(table, 1, t0);
     table.released(digest_of(1), first, t0);
-    const Owner second = claim(table, 1, t0);
+    const Owner second = acquire(table, 1, t0);
     EXPECT_GT(second.generation, first.generation);
     table.aborted(digest_of(1), second, t0);
     free_key(table, 1, t0 + 30s);
-    const Owner third = claim(table, 1, t0);
+    const Owner third = acquire(table, 1, t0);
     EXPECT_GT(third.generation, second.generation);
     EXPECT_EQ(finish(table, 1, {third.token, second.generation}, 1, t0), Settled::kTooLate);
     EXPECT_EQ(finish(table, 1, third, 1, t0), Settled::kRecorded);
@@ -119,11 +119,11 @@ TEST_F(IdempotencyTableCase, GenerationsAreNotUsedAgainAfterAKeyIsGone) {
 
 TEST_F(IdempotencyTableCase, CountsByState) {
     IdempotencyTable table({}, kAnchor, 1);
-    claim(table, 1, t0);
-    finish(table, 2, claim(table, 2, t0), 1, t0);
-    finish(table, 3, claim(table, 3, t0), 1, t0);
-    table.aborted(digest_of(4), claim(table, 4, t0), t0);
-    table.released(digest_of(5), claim(table, 5, t0), t0);
+    acquire(table, 1, t0);
+    finish(table, 2, acquire(table, 2, t0), 1, t0);
+    finish(table, 3, acquire(table, 3, t0), 1, t0);
+    table.aborted(digest_of(4), acquire(table, 4, t0), t0);
+    table.released(digest_of(5), acquire(table, 5, t0), t0);
     EXPECT_EQ(table.counts().in_flight, 1u);
     EXPECT_EQ(table.counts().done, 2u);
     EXPECT_EQ(table.counts().unknown, 1u);
@@ -138,8 +138,8 @@ TEST_F(IdempotencyTableCase, CountsByState) {
 TEST_F(IdempotencyTableCase, AdvanceReportsExpiredLeasesAndDropsExpiredKeysInOrder) {
     IdempotencyTable table({}, kAnchor, 1);
     EXPECT_EQ(table.next_due(), std::nullopt);
-    claim(table, 1, t0);
-    claim(table, 2, t0 + 1s);
+    acquire(table, 1, t0);
+    acquire(table, 2, t0 + 1s);
     EXPECT_EQ(table.next_due(), t0 + 30s);
     EXPECT_THAT(table.advance(t0 + 30s - 1ns, 100).lapsed, IsEmpty());
     EXPECT_THAT(table.advance(t0 + 30s, 100).lapsed, ElementsAre(digest_of(1)));
@@ -156,7 +156,7 @@ TEST_F(IdempotencyTableCase, AdvanceReportsExpiredLeasesAndDropsExpiredKeysInOrd
 TEST_F(IdempotencyTableCase, AdvanceStopsAfterItsStepsAndIsDueAtOnce) {
     IdempotencyTable table({}, kAnchor, 1);
     for (std::uint64_t key = 0; key < 10; ++key) {
-        finish(table, key, claim(table, key, t0), 1, t0);
+        finish(table, key, acquire(table, key, t0), 1, t0);
     }
     EXPECT_EQ(table.advance(t0 + 2h, 4).expired, 4u);
     EXPECT_LE(*table.next_due(), t0 + 2h);
@@ -170,7 +170,7 @@ TEST_F(IdempotencyTableCase, KeysOfShortAndLongWindowsExpireEachInTheirTime) {
     std::map<std::uint64_t, Instant> expected;
     for (std::uint64_t key = 0; key < 2000; ++key) {
         policy.window = 40s + std::chrono::seconds(random.below(1000));
-        table.aborted(digest_of(key), claim(table, key, t0), t0);
+        table.aborted(digest_of(key), acquire(table, key, t0), t0);
         expected[key] = t0 + policy.window;
         if (key % 3 == 0) {
             free_key(table, key, t0 + 30s);
@@ -191,26 +191,26 @@ TEST_F(IdempotencyTableCase, KeysOfShortAndLongWindowsExpireEachInTheirTime) {
 
 TEST_F(IdempotencyTableCase, AtItsBoundNewKeysAreRefusedAndKnownOnesAreServed) {
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
-    const Owner first = claim(table, 1, t0);
-    claim(table, 2, t0 + 1s);
-    const ArrivalEffects refused = arrive(table, 3, t0 + 2s);
+    const Owner first = acquire(table, 1, t0);
+    acquire(table, 2, t0 + 1s);
+    const ClaimRequestEffects refused = claim(table, 3, t0 + 2s);
     EXPECT_EQ(std::get<StoreFull>(refused.result).room_at, t0 + 30s);
     EXPECT_FALSE(refused.persist.has_value());
     EXPECT_EQ(table.find(digest_of(3)), nullptr);
-    EXPECT_TRUE(std::holds_alternative<Wait>(arrive(table, 1, t0 + 2s).result));
+    EXPECT_TRUE(std::holds_alternative<Wait>(claim(table, 1, t0 + 2s).result));
     EXPECT_EQ(finish(table, 1, first, 600, t0 + 3s), Settled::kRecorded);
-    EXPECT_TRUE(std::holds_alternative<Replay>(arrive(table, 1, t0 + 4s).result));
+    EXPECT_TRUE(std::holds_alternative<Replay>(claim(table, 1, t0 + 4s).result));
     // Evicting the response of key 1 would not free enough memory, so it stays.
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 3, t0 + 5s).result));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(claim(table, 3, t0 + 5s).result));
     EXPECT_NE(table.find(digest_of(1))->response, nullptr);
 }
 
 TEST_F(IdempotencyTableCase, FullTableEvictsOnlyExpiredKeys) {
     IdempotencyTable table(limits_for(3, 1000), kAnchor, 1);
-    finish(table, 1, claim(table, 1, t0), 800, t0);
-    finish(table, 2, claim(table, 2, t0 + 1s), 800, t0 + 1s);
-    const Owner live = claim(table, 3, t0 + 1h - 10s);
-    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(table, 4, t0 + 1h).result));
+    finish(table, 1, acquire(table, 1, t0), 800, t0);
+    finish(table, 2, acquire(table, 2, t0 + 1s), 800, t0 + 1s);
+    const Owner live = acquire(table, 3, t0 + 1h - 10s);
+    EXPECT_TRUE(std::holds_alternative<Forward>(claim(table, 4, t0 + 1h).result));
     EXPECT_EQ(table.find(digest_of(1)), nullptr);
     EXPECT_NE(table.find(digest_of(2))->response, nullptr);
     EXPECT_NE(table.find(digest_of(3)), nullptr);
@@ -219,10 +219,10 @@ TEST_F(IdempotencyTableCase, FullTableEvictsOnlyExpiredKeys) {
 
 TEST_F(IdempotencyTableCase, EvictionDoesNotLoseExpiredLeases) {
     IdempotencyTable table(limits_for(1, 1000), kAnchor, 1);
-    claim(table, 1, t0);
+    acquire(table, 1, t0);
     // The memory reserved for key 1's response is freed when its lease expires, but the key stays, so key 2
     // does not fit.
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 2, t0 + 30s).result));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(claim(table, 2, t0 + 30s).result));
     EXPECT_EQ(table.counts().unknown, 1u);
     EXPECT_LE(*table.next_due(), t0 + 30s);
     EXPECT_THAT(table.advance(t0 + 30s, 100).lapsed, ElementsAre(digest_of(1)));
@@ -231,12 +231,12 @@ TEST_F(IdempotencyTableCase, EvictionDoesNotLoseExpiredLeases) {
 
 TEST_F(IdempotencyTableCase, KeyIsKeptWhenItsResponseDoesNotFit) {
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
-    const Owner first = claim(table, 1, t0);
-    const Owner second = claim(table, 2, t0);
+    const Owner first = acquire(table, 1, t0);
+    const Owner second = acquire(table, 2, t0);
     const OwnerEffects effects = table.completed(digest_of(1), first, {200, body_of(2000)}, t0);
     EXPECT_EQ(effects.settled, Settled::kRecordedWithoutResponse);
     EXPECT_EQ(std::get<DoneRecord>(*effects.persist).response, nullptr);
-    EXPECT_EQ(std::get<Conflict>(arrive(table, 1, t0).result).why, ConflictReason::kDoneNotReplayable);
+    EXPECT_EQ(std::get<Conflict>(claim(table, 1, t0).result).why, ConflictReason::kDoneNotReplayable);
     // The memory that the first response did not use is available for the second.
     EXPECT_EQ(finish(table, 2, second, 1500, t0), Settled::kRecorded);
 }
@@ -244,10 +244,10 @@ TEST_F(IdempotencyTableCase, KeyIsKeptWhenItsResponseDoesNotFit) {
 TEST_F(IdempotencyTableCase, ReexecutionNeedsMemoryForItsResponseToo) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
-    table.aborted(digest_of(1), claim(table, 1, t0), t0);
-    finish(table, 2, claim(table, 2, t0), 1500, t0);
+    table.aborted(digest_of(1), acquire(table, 1, t0), t0);
+    finish(table, 2, acquire(table, 2, t0), 1500, t0);
     EXPECT_NE(table.find(digest_of(2))->response, nullptr);
-    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 30s).result).reexecution);
+    EXPECT_TRUE(std::get<Forward>(claim(table, 1, t0 + 30s).result).reexecution);
     EXPECT_EQ(table.find(digest_of(2))->response, nullptr);
 }
 
@@ -255,9 +255,9 @@ TEST_F(IdempotencyTableCase, TheOldestResponsesGoBeforeAKeyIsRefused) {
     IdempotencyTable table({.bytes_max = {100'000}, .reserve = {64}}, kAnchor, 1);
     const std::vector<std::size_t> sizes{9000, 20'000, 5000, 9000, 30'000, 1000};
     for (std::uint64_t key = 0; key < sizes.size(); ++key)
-        finish(table, key, claim(table, key, t0 + key * 1s), sizes[key], t0 + key * 1s);
+        finish(table, key, acquire(table, key, t0 + key * 1s), sizes[key], t0 + key * 1s);
     std::vector<std::uint64_t> given_up;
-    for (std::uint64_t fresh = 100; std::holds_alternative<Forward>(arrive(table, fresh, t0 + 9s).result);
+    for (std::uint64_t fresh = 100; std::holds_alternative<Forward>(claim(table, fresh, t0 + 9s).result);
          ++fresh) {
         for (std::uint64_t key = 0; key < sizes.size(); ++key) {
             if (table.find(digest_of(key))->response == nullptr && !contains(given_up, key))
@@ -265,26 +265,26 @@ TEST_F(IdempotencyTableCase, TheOldestResponsesGoBeforeAKeyIsRefused) {
         }
     }
     EXPECT_THAT(given_up, ElementsAre(0, 1, 2, 3, 4, 5));
-    const Conflict duplicate = std::get<Conflict>(arrive(table, 4, t0 + 9s).result);
+    const Conflict duplicate = std::get<Conflict>(claim(table, 4, t0 + 9s).result);
     EXPECT_EQ(duplicate.why, ConflictReason::kDoneNotReplayable);
     EXPECT_EQ(duplicate.status, 200);
 }
 
 TEST_F(IdempotencyTableCase, ResponseEvictsOlderOnesOnlyIfItThenFits) {
     IdempotencyTable table({.bytes_max = {100'000}, .reserve = {64}}, kAnchor, 1);
-    EXPECT_EQ(finish(table, 1, claim(table, 1, t0), 60'000, t0), Settled::kRecorded);
-    EXPECT_EQ(finish(table, 2, claim(table, 2, t0), 100'000, t0), Settled::kRecordedWithoutResponse);
+    EXPECT_EQ(finish(table, 1, acquire(table, 1, t0), 60'000, t0), Settled::kRecorded);
+    EXPECT_EQ(finish(table, 2, acquire(table, 2, t0), 100'000, t0), Settled::kRecordedWithoutResponse);
     EXPECT_NE(table.find(digest_of(1))->response, nullptr);
-    EXPECT_EQ(finish(table, 3, claim(table, 3, t0), 70'000, t0), Settled::kRecorded);
+    EXPECT_EQ(finish(table, 3, acquire(table, 3, t0), 70'000, t0), Settled::kRecorded);
     EXPECT_EQ(table.find(digest_of(1))->response, nullptr);
 }
 
 TEST_F(IdempotencyTableCase, ALabelCountsTowardsTheBound) {
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
     label = {"route", std::string(200, 'k'), "id"};
-    claim(table, 1, t0);
+    acquire(table, 1, t0);
     EXPECT_GT(table.bytes(), IdempotencyTable::key_bytes() + 1000 + 207);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 2, t0).result));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(claim(table, 2, t0).result));
     table.advance(t0 + 1h, 10);
     EXPECT_EQ(table.bytes(), 0u);
 }
@@ -292,7 +292,7 @@ TEST_F(IdempotencyTableCase, ALabelCountsTowardsTheBound) {
 TEST_F(IdempotencyTableCase, AReserveThatAPassedLeaseFreesIsNotCountedTwice) {
     const TableLimits limits = limits_for(1, 1000);
     IdempotencyTable table(limits, kAnchor, 1);
-    EXPECT_EQ(finish(table, 1, claim(table, 1, t0), 1500, t0 + 30s), Settled::kRecordedWithoutResponse);
+    EXPECT_EQ(finish(table, 1, acquire(table, 1, t0), 1500, t0 + 30s), Settled::kRecordedWithoutResponse);
     EXPECT_LE(table.bytes(), limits.bytes_max.value);
 }
 
@@ -310,7 +310,7 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
         label.key.assign(random.below(300), 'k');
         policy.lease = std::chrono::seconds(1 + random.below(30));
         policy.on_lost_owner = random.below(2) == 0 ? OnLostOwner::kReject : OnLostOwner::kReexecute;
-        const ArrivalEffects effects = arrive(table, key, now);
+        const ClaimRequestEffects effects = claim(table, key, now);
         if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             owners.emplace_back(key, forward->owner);
         }
@@ -353,7 +353,7 @@ TEST_F(IdempotencyTableCase, TheIndexOfUnknownOutcomeKeysFollowsEveryChange) {
     policy.lease = 10s;
     std::vector<Owner> owners;
     for (std::uint64_t key = 0; key < 6; ++key)
-        owners.push_back(claim(table, key, t0));
+        owners.push_back(acquire(table, key, t0));
     table.aborted(digest_of(0), owners[0], t0);
     EXPECT_THAT(unknown(), ElementsAre(digest_of(0)));
     table.advance(t0 + 10s, 100);
@@ -363,7 +363,7 @@ TEST_F(IdempotencyTableCase, TheIndexOfUnknownOutcomeKeysFollowsEveryChange) {
     table.resolve(digest_of(3), Resolution::kExecuted, t0 + 25s);
     free_key(table, 4, t0 + 30s);
     policy.on_lost_owner = OnLostOwner::kReexecute;
-    claim(table, 5, t0 + 30s);
+    acquire(table, 5, t0 + 30s);
     EXPECT_THAT(unknown(), ElementsAre(digest_of(0)));
     table.advance(t0 + 2h, 100);
     EXPECT_THAT(unknown(), IsEmpty());
@@ -374,7 +374,7 @@ TEST_F(IdempotencyTableCase, AScanMissesNoKeyWhileTheTableGrows) {
     std::set<Digest> missing;
     std::uint64_t keys = 0;
     for (; keys < 100; ++keys) {
-        claim(table, keys, t0);
+        acquire(table, keys, t0);
         missing.insert(digest_of(keys));
     }
     std::set<std::size_t> sizes;
@@ -382,7 +382,7 @@ TEST_F(IdempotencyTableCase, AScanMissesNoKeyWhileTheTableGrows) {
         sizes.insert(at->buckets);
         at = table.scan(*at, 10, [&](const Digest& key, const KeyState&) { return missing.erase(key) == 0; });
         for (int i = 0; i < 10 && keys < 1000; ++i)
-            claim(table, keys++, t0);
+            acquire(table, keys++, t0);
     }
     EXPECT_THAT(missing, IsEmpty());
     EXPECT_GT(sizes.size(), 2u) << "the table was not rehashed";
@@ -394,8 +394,8 @@ TEST_F(IdempotencyTableCase, TheOldestPositionIsOfTheOldestKeyThatIsStillNeeded)
     IdempotencyTable table({}, kAnchor, 1);
     const auto oldest = [&] { return table.oldest() ? table.oldest()->position : 0; };
     EXPECT_EQ(table.oldest(), std::nullopt);
-    const Owner a = claim(table, 1, t0);
-    const Owner b = claim(table, 2, t0);
+    const Owner a = acquire(table, 1, t0);
+    const Owner b = acquire(table, 2, t0);
     EXPECT_EQ(oldest(), 0u);
     table.located(digest_of(1), a.generation, 10);
     table.located(digest_of(2), b.generation, 20);
@@ -419,7 +419,7 @@ TEST_F(IdempotencyTableCase, TheOldestPositionIsOfTheOldestKeyThatIsStillNeeded)
 TEST_F(IdempotencyTableCase, KeysAreVisitedFromTheOldestPositionOn) {
     IdempotencyTable table({}, kAnchor, 1);
     for (std::uint64_t key = 1; key <= 4; ++key) {
-        const Owner owner = claim(table, key, t0);
+        const Owner owner = acquire(table, key, t0);
         if (key != 3) table.located(digest_of(key), owner.generation, key * 10);  // key 3 is not logged
         if (key == 1) {
             finish(table, key, owner, 1, t0);
@@ -438,10 +438,10 @@ TEST_F(IdempotencyTableCase, KeysAreVisitedFromTheOldestPositionOn) {
 TEST_F(IdempotencyTableCase, ReexecutedKeyKeepsItsOldRecordUntilTheNewClaimIsDurable) {
     policy.on_lost_owner = OnLostOwner::kReexecute;
     IdempotencyTable table({}, kAnchor, 1);
-    const Owner first = claim(table, 1, t0);
+    const Owner first = acquire(table, 1, t0);
     table.located(digest_of(1), first.generation, 10);
     table.aborted(digest_of(1), first, t0);
-    const Owner second = claim(table, 1, t0 + 30s);
+    const Owner second = acquire(table, 1, t0 + 30s);
     table.located(digest_of(1), first.generation, 20);  // the abort's record arrives late
     EXPECT_EQ(table.oldest()->position, 10u);
     table.located(digest_of(1), second.generation, 30);
@@ -457,7 +457,7 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     };
     std::map<std::uint64_t, Owner> owners;
     for (std::uint64_t key = 1; key <= 6; ++key) {
-        const ArrivalEffects effects = arrive(before, key, t0);
+        const ClaimRequestEffects effects = claim(before, key, t0);
         owners[key] = std::get<Forward>(effects.result).owner;
         keep(effects);
     }
@@ -467,7 +467,7 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     keep(before.aborted(digest_of(4), owners[4], t0));
     keep(before.aborted(digest_of(5), owners[5], t0));
     keep(free_key(before, 5, t0 + 30s));
-    keep(arrive(before, 4, t0 + 30s));  // re-executed; 6 stays in flight
+    keep(claim(before, 4, t0 + 30s));  // re-executed; 6 stays in flight
 
     const Instant later{7s};
     const ClockAnchor anchor{later, {kAnchor.wall.unix_micros + 60'000'000}};
@@ -479,14 +479,14 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     EXPECT_EQ(after.counts().unknown, 2u);
     EXPECT_EQ(after.counts().in_flight, 0u);
     EXPECT_EQ(after.oldest()->position, 105u);  // the claim of 6
-    EXPECT_EQ(std::get<Replay>(arrive(after, 1, later).result).response->body, "xxxxx");
-    EXPECT_EQ(std::get<Conflict>(arrive(after, 2, later).result).status, 202);
+    EXPECT_EQ(std::get<Replay>(claim(after, 1, later).result).response->body, "xxxxx");
+    EXPECT_EQ(std::get<Conflict>(claim(after, 2, later).result).status, 202);
     policy.on_lost_owner = OnLostOwner::kReject;
-    EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 4, later).result).why, UnknownReason::kRestart);
-    EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 6, later).result).why, UnknownReason::kRestart);
-    const Forward fresh = std::get<Forward>(arrive(after, 3, later).result);
+    EXPECT_EQ(std::get<OutcomeUnknown>(claim(after, 4, later).result).why, UnknownReason::kRestart);
+    EXPECT_EQ(std::get<OutcomeUnknown>(claim(after, 6, later).result).why, UnknownReason::kRestart);
+    const Forward fresh = std::get<Forward>(claim(after, 3, later).result);
     EXPECT_EQ(fresh.owner.generation, Generation{8});
-    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 5, later).result));
+    EXPECT_TRUE(std::holds_alternative<Forward>(claim(after, 5, later).result));
 }
 
 TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound) {
@@ -495,7 +495,7 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
     for (std::uint64_t key = 0; key < 20; ++key) {
         const Instant now = t0 + std::chrono::minutes(key);
         log.push_back(
-            *before.completed(digest_of(key), claim(before, key, now), {200, body_of(1)}, now).persist);
+            *before.completed(digest_of(key), acquire(before, key, now), {200, body_of(1)}, now).persist);
     }
     const TableLimits small = limits_for(5, 64);
     const Instant now = t0 + 1h + 9min;  // ten keys have expired
@@ -506,19 +506,19 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
     EXPECT_EQ(after.counts().done, 10u);
     EXPECT_EQ(after.oldest()->position, 10u);
     EXPECT_GT(after.bytes(), small.bytes_max.value);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(after, 99, now).result));
-    EXPECT_EQ(std::get<Conflict>(arrive(after, 15, now).result).why, ConflictReason::kDoneNotReplayable);
-    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 99, now + 9min).result));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(claim(after, 99, now).result));
+    EXPECT_EQ(std::get<Conflict>(claim(after, 15, now).result).why, ConflictReason::kDoneNotReplayable);
+    EXPECT_TRUE(std::holds_alternative<Forward>(claim(after, 99, now + 9min).result));
 }
 
 TEST_F(IdempotencyTableCase, ExpiredRecordVoidsEarlierLogRecords) {
     IdempotencyTable before({}, kAnchor, 1);
     policy.window = 2h;
-    const ArrivalEffects long_claim = arrive(before, 1, t0);
+    const ClaimRequestEffects long_claim = claim(before, 1, t0);
     const Owner owner = std::get<Forward>(long_claim.result).owner;
     before.released(digest_of(1), owner, t0);
     policy.window = 1min;
-    const ArrivalEffects short_claim = arrive(before, 1, t0);
+    const ClaimRequestEffects short_claim = claim(before, 1, t0);
 
     const Instant now = t0 + 10min;
     IdempotencyTable after({}, kAnchor, 1);
@@ -526,7 +526,7 @@ TEST_F(IdempotencyTableCase, ExpiredRecordVoidsEarlierLogRecords) {
     after.recover(*short_claim.persist, 2, now);
     EXPECT_EQ(after.find(digest_of(1)), nullptr);
     // The release of an older claim must not free a newer claim.
-    after.recover(*arrive(before, 2, now).persist, 3, now);
+    after.recover(*claim(before, 2, now).persist, 3, now);
     after.recover(ReleasedRecord{digest_of(2), {1}}, 4, now);
     EXPECT_EQ(after.find(digest_of(2))->phase, KeyPhase::kUnknown);
 }

@@ -70,8 +70,8 @@ class SharedClientTest : public ::testing::Test {
     void reply(const Done& done, const Reply& with) {
         run.in_event([&] { done(with); });
     }
-    void arrive(TestCall& call, const ClaimReply& with, const IdempotencyPolicy& policy = {}) {
-        run.in_event([&] { client->arrive(call, request_of("k"), policy, run.loop().now()); });
+    void claim(TestCall& call, const ClaimReply& with, const IdempotencyPolicy& policy = {}) {
+        run.in_event([&] { client->claim(call, request_of("k"), policy, run.loop().now()); });
         reply(next(backend->claims), with);
     }
     void settle(TestCall& call, Report report) {
@@ -123,7 +123,7 @@ TEST_F(SharedClientRealTime, ResendsTheNewestFailedSupersedeWrites) {
 TEST_F(SharedClientRealTime, ADuplicateStopsWaitingWhenTheStoreFails) {
     open();
     TestCall call;
-    run.in_event([&] { client->arrive(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
     reply(next(backend->claims), InFlight{.key = digest("k")});
     backend->up = false;
     EXPECT_TRUE(run.until([&] { return call.as<StoreFailed>() != nullptr; }));
@@ -132,7 +132,7 @@ TEST_F(SharedClientRealTime, ADuplicateStopsWaitingWhenTheStoreFails) {
 TEST_F(SharedClientRealTime, LockDoesNotMakeARequestADuplicate) {
     open();
     TestCall call;
-    run.in_event([&] { client->arrive(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
     reply(next(backend->claims), InFlight{.key = digest("k"), .only_locked = true});
     const auto poll = next(backend->claims);
     EXPECT_FALSE(backend->last_claim.request.saw_in_flight);
@@ -144,7 +144,7 @@ TEST_F(SharedClientRealTime, LockDoesNotMakeARequestADuplicate) {
 TEST_F(SharedClientRealTime, AUsersClaimThatWaitedForANewConnectionIsRepeated) {
     open();
     TestCall call;
-    run.in_event([&] { client->arrive(call, request_of_person(), {}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_person(), {}, run.loop().now()); });
     EXPECT_EQ(backend->last_claim.policy.stale_after, Duration::max());
     run.in_event([&] { listener->on_connection_lost(); });
     reply(next(backend->claims), DoneWithoutResponse{.status = 200});
@@ -157,7 +157,7 @@ TEST_F(SharedClientRealTime, AUsersClaimThatWaitedForANewConnectionIsRepeated) {
 TEST_F(SharedClientRealTime, UserResponseIsNotRecordedAfterItsDelivery) {
     open();
     TestCall call;
-    run.in_event([&] { client->arrive(call, request_of_person(), {.lease = 1h}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_person(), {.lease = 1h}, run.loop().now()); });
     reply(next(backend->claims), Claimed{.generation = {1}});
     settle(call, Completed{{.status = 200, .response = nullptr}});
     reply(next(backend->reports).done, CommandFailed{.in_doubt = false});
@@ -167,7 +167,7 @@ TEST_F(SharedClientRealTime, UserResponseIsNotRecordedAfterItsDelivery) {
 TEST_F(SharedClientRealTime, RenewsALeaseThroughFailuresUntilTheReport) {
     open();
     TestCall call;
-    arrive(call, Claimed{.generation = {7}, .reexecution = false, .fence = "fence"}, {.lease = 15ms});
+    claim(call, Claimed{.generation = {7}, .reexecution = false, .fence = "fence"}, {.lease = 15ms});
     EXPECT_EQ(call.as<Forward>()->fence, "fence");
     for (const RenewReply& with : {RenewReply(Renewed{}), RenewReply(CommandFailed{}), RenewReply(Busy{})})
         reply(next(backend->renewals), with);
@@ -185,7 +185,7 @@ TEST_F(SharedClientRealTime, AReleaseSaysWhetherARenewalMayStillArrive) {
     open();
     for (const bool in_doubt : {false, true}) {
         TestCall call;
-        arrive(call, Claimed{{1}}, {.lease = 15ms});
+        claim(call, Claimed{{1}}, {.lease = 15ms});
         const auto renewal = next(backend->renewals);
         settle(call, Released{});
         reply(renewal, CommandFailed{.in_doubt = in_doubt});
@@ -198,9 +198,9 @@ TEST_F(SharedClientRealTime, AReleaseSaysWhetherARenewalMayStillArrive) {
 TEST_F(SharedClientRealTime, StopsRenewingALeaseThatIsLostOrCoversTheAttempt) {
     open();
     TestCall lost, covered;
-    arrive(lost, Claimed{{1}}, {.lease = 15ms});
+    claim(lost, Claimed{{1}}, {.lease = 15ms});
     reply(next(backend->renewals), NotRenewed{});
-    arrive(covered, Claimed{{2}}, {.attempt = 60ms, .lease = 60ms});
+    claim(covered, Claimed{{2}}, {.attempt = 60ms, .lease = 60ms});
     pass(40ms);
     EXPECT_TRUE(backend->renewals.empty());
 }
@@ -208,7 +208,7 @@ TEST_F(SharedClientRealTime, StopsRenewingALeaseThatIsLostOrCoversTheAttempt) {
 TEST_F(SharedClientTest, SendsAReportAgainWhileItsKeyIsBusy) {
     open();
     TestCall call;
-    arrive(call, Claimed{{1}});
+    claim(call, Claimed{{1}});
     settle(call, completed_with("x"));
     reply(next(backend->reports).done, Busy{});
     const auto second = next(backend->reports);
@@ -222,7 +222,7 @@ TEST_F(SharedClientTest, SendsAReportAgainWhileItsKeyIsBusy) {
 TEST_F(SharedClientRealTime, KeepsAReportInTheBacklogUntilTheServerHasIt) {
     open(5ms);
     TestCall call;
-    arrive(call, Claimed{{1}});
+    claim(call, Claimed{{1}});
     settle(call, completed_with("x"));
     backend->up = false;
     reply(next(backend->reports).done, CommandFailed{});
@@ -242,7 +242,7 @@ TEST_F(SharedClientRealTime, AFullBacklogKeepsTheStatusOfAFurtherResponse) {
     const LogText log;
     std::array<TestCall, 2> calls;
     for (TestCall& call : calls)
-        arrive(call, Claimed{{1}});
+        claim(call, Claimed{{1}});
     backend->up = false;
     for (TestCall& call : calls) {
         settle(call, completed_with(std::string(OpenClaims::kBacklogBytesMax / 2, 'x'), 201));
@@ -262,10 +262,10 @@ TEST_F(SharedClientRealTime, AFullBacklogKeepsTheStatusOfAFurtherResponse) {
 TEST_F(SharedClientTest, ReleasesAClaimInDoubtEvenIfItArrivesAfterItsRelease) {
     open();
     TestCall refused, in_doubt;
-    arrive(refused, CommandFailed{.in_doubt = false, .full = true});
+    claim(refused, CommandFailed{.in_doubt = false, .full = true});
     EXPECT_NE(refused.as<StoreFull>(), nullptr);
     EXPECT_TRUE(backend->reports.empty());
-    arrive(in_doubt, CommandFailed{});
+    claim(in_doubt, CommandFailed{});
     EXPECT_NE(in_doubt.as<StoreFailed>(), nullptr);
     EXPECT_EQ(counts->backlog, 1u);
     for (const SettleReply& with :
@@ -283,7 +283,7 @@ TEST_F(SharedClientTest, ReleasesAClaimInDoubtEvenIfItArrivesAfterItsRelease) {
 TEST_F(SharedClientTest, ReleasesTheClaimOfAPollWhoseRequestHasLeft) {
     open();
     TestCall call;
-    arrive(call, InFlight{0s, digest("k")});
+    claim(call, InFlight{0s, digest("k")});
     const auto poll = next(backend->claims);
     run.in_event([&] { client->cancel_request(call); });
     reply(poll, Claimed{{3}});

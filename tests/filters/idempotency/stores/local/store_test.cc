@@ -85,7 +85,7 @@ class LocalStoreTest : public testing::Test {
     void ask(Asker& asker, std::uint64_t key, StoreClient* client = nullptr) {
         if (client == nullptr) client = client_.get();
         run_.in_event([&] {
-            client->arrive(asker, {digest(key), digest(99), digest(key)}, policy_, run_.loop().now());
+            client->claim(asker, {digest(key), digest(99), digest(key)}, policy_, run_.loop().now());
             EXPECT_FALSE(asker.result.has_value()) << "called back within the call";
         });
     }
@@ -161,12 +161,12 @@ TEST_F(LocalStoreTest, ANewKeyOvertakesRetriesThatReadTheDisk) {
     Asker fresh;
     fresh.then = [&] { EXPECT_EQ(retries.front().replies, 0); };
     run_.in_event([&] {
-        const auto arrive = [&](Asker& asker, std::uint64_t key) {
-            client_->arrive(asker, {digest(key), digest(99), digest(key)}, policy_, uv::read_clock());
+        const auto claim = [&](Asker& asker, std::uint64_t key) {
+            client_->claim(asker, {digest(key), digest(99), digest(key)}, policy_, uv::read_clock());
         };
         for (std::size_t key = 0; key < retries.size(); ++key)
-            arrive(retries[key], key);
-        arrive(fresh, 1000);
+            claim(retries[key], key);
+        claim(fresh, 1000);
     });
     ASSERT_TRUE(got_replies(retries.back()));
     EXPECT_NE(fresh.heard<Forward>(), nullptr);
@@ -221,11 +221,11 @@ TEST_F(LocalStoreTest, ACallbackMaySettleAskAgainOrCloseTheClient) {
     first.then = [&] {
         if (first.replies == 1) client_->settle(first, digest(1), first.heard<Forward>()->owner, Released{});
         if (first.replies == 2)
-            client_->arrive(first, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
+            client_->claim(first, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
         if (first.replies == 3) client_->close();
     };
     run_.in_event(
-        [&] { client_->arrive(first, {digest(1), digest(99), digest(1)}, policy_, run_.loop().now()); });
+        [&] { client_->claim(first, {digest(1), digest(99), digest(1)}, policy_, run_.loop().now()); });
     ASSERT_TRUE(got_replies(first, 3));
     run_.settle();
 }
@@ -237,7 +237,7 @@ TEST_F(LocalStoreTest, CloseStopsRepliesAndKeepsReports) {
     ASSERT_TRUE(got_replies(owner));
     run_.in_event([&] {
         client_->settle(owner, digest(1), owner.heard<Forward>()->owner, Completed{{200, response("x")}});
-        client_->arrive(other, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
+        client_->claim(other, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
         client_->close();
     });
     close();
@@ -258,7 +258,7 @@ TEST_F(LocalStoreTest, ExcessCommandsAreRefusedAndEachGetsOneReply) {
     std::vector<Asker> askers(LocalStore::kCommandsMax + 100);
     run_.in_event([&] {
         for (std::size_t i = 0; i < askers.size(); ++i)
-            client_->arrive(askers[i], {digest(i % 5000), digest(99), digest(i % 5000)}, policy_,
+            client_->claim(askers[i], {digest(i % 5000), digest(99), digest(i % 5000)}, policy_,
                             run_.loop().now());
     });
     ASSERT_TRUE(run_.until([&] {
@@ -354,7 +354,7 @@ class Hammer {
         explicit Exchange(Hammer& hammer) : hammer_(hammer) {}
         void begin() {
             key_ = hammer_.random_.below(hammer_.executed_.size());
-            hammer_.client_->arrive(*this, {digest(key_), digest(99), digest(key_)},
+            hammer_.client_->claim(*this, {digest(key_), digest(99), digest(key_)},
                                     {.window = 1h, .attempt = 10min, .wait_timeout = 5min},
                                     hammer_.loop_.now());
             if (hammer_.random_.below(20) == 0) hammer_.client_->cancel_request(*this);

@@ -120,7 +120,7 @@ TEST(RedisReplicas, ClaimsShareAWaitAndOnlyClaimsAndResponsesWait) {
     std::array<TestCall, 50> calls;
     worker.run.in_event([&] {
         for (std::size_t i = 0; i < calls.size(); ++i)
-            worker.client->arrive(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
+            worker.client->claim(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
     });
     ASSERT_TRUE(worker.run.until([&] { return calls.back().results == 1; }));
     EXPECT_EQ(phase_in(replica, name_in_redis("49")), "in_flight");

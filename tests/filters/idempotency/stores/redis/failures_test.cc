@@ -184,7 +184,7 @@ TEST(RedisFailures, ARetryDoesNotOvertakeTheReportThatRestoresItsKey) {
     server.ask({"FLUSHALL"});
     worker.run.in_event([&] {
         worker.client->settle(first, digest("k"), first.owner(), completed_with("kept"));
-        worker.client->arrive(retry, request_of("k"), {}, worker.run.loop().now());
+        worker.client->claim(retry, request_of("k"), {}, worker.run.loop().now());
     });
     ASSERT_TRUE(worker.run.until([&] { return retry.results == 1; }));
     EXPECT_NE(retry.as<Replay>(), nullptr);

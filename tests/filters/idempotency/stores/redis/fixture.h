@@ -114,19 +114,19 @@ class Worker {
         run.settle(3);
     }
 
-    void arrive(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
+    void claim(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
                 const std::string& fingerprint = "f") {
         run.in_event([&] {
             call.inside = true;
-            client->arrive(call, request_of(key, fingerprint), policy, run.loop().now());
+            client->claim(call, request_of(key, fingerprint), policy, run.loop().now());
             call.inside = false;
         });
     }
 
-    // Calls arrive(), and waits for the result of the claim.
+    // Calls claim(), and waits for the result of the claim.
     TestCall& asked(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
                     const std::string& fingerprint = "f") {
-        arrive(call, key, policy, fingerprint);
+        claim(call, key, policy, fingerprint);
         EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call;
     }

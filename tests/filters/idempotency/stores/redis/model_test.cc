@@ -119,10 +119,10 @@ class Comparison {
         now_ += std::chrono::milliseconds(random_.below(3) == 0 ? random_.below(30'000) : random_.below(200));
         redis_.set_clock(now_);
         const std::size_t key = random_.below(owners_.size());
-        enum Action { kArrive, kSettle, kRenew, kResolve };
+        enum Action { kClaim, kSettle, kRenew, kResolve };
         const Action action =
-            draw_case<Action>(random_, {{kArrive, 10}, {kSettle, 5}, {kRenew, 3}, {kResolve, 2}});
-        if (action == kArrive) {
+            draw_case<Action>(random_, {{kClaim, 10}, {kSettle, 5}, {kRenew, 3}, {kResolve, 2}});
+        if (action == kClaim) {
             arrives(key);
         } else if (action == kSettle) {
             settles(key);
@@ -173,7 +173,7 @@ class Comparison {
             .window_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
         const bool rejected = phase_of(number) == KeyPhase::kDone && table_.find(request.key)->rejected;
-        const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
+        const ClaimRequestEffects expected = table_.claim({request, token, now_, now_}, policy);
         if (rejected && std::holds_alternative<Forward>(expected.result)) count("correction", 0);
         const ClaimReply got = redis_.claim({request, policy, token});
         count("claim", got.index());

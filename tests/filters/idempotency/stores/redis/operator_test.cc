@@ -55,7 +55,7 @@ struct Operator : Worker {
         const auto connected = store->connect(run.loop(), {});
         ++clients;
         EXPECT_TRUE(run.until([&] { return store->settled(clients); }));
-        run.in_event([&] { connected->arrive(call, request_of(key), {}, run.loop().now()); });
+        run.in_event([&] { connected->claim(call, request_of(key), {}, run.loop().now()); });
         EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call.as<Forward>() != nullptr;
     }
@@ -94,7 +94,7 @@ TEST(RedisOperator, FindsAKeyInEveryStateByTheClientsKey) {
     TestCall second;
     KeyedRequest other = request_of("k/bob");
     other.operation = digest("another operation");
-    admin.run.in_event([&] { admin.client->arrive(second, other, {}, admin.run.loop().now()); });
+    admin.run.in_event([&] { admin.client->claim(second, other, {}, admin.run.loop().now()); });
     ASSERT_TRUE(admin.run.until([&] { return second.results == 1; }));
     EXPECT_EQ(admin.list({{}, "k", {}}), (Ids{digest("k/alice"), digest("k/bob")}));
 }

@@ -111,7 +111,7 @@ TEST(RedisStore, DuplicatesWaitAndGetTheResponseFromOnePoll) {
     worker.asked(first, "k");
     std::array<TestCall, 20> waiting;
     for (TestCall& call : waiting)
-        other.arrive(call, "k");
+        other.claim(call, "k");
     ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == waiting.size(); }));
     EXPECT_EQ(server.ask({"CONFIG", "RESETSTAT"}), "OK");
     worker.settle(first, "k", completed_with("once"));
@@ -156,7 +156,7 @@ TEST(RedisStore, DuplicatesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOper
     const std::array<std::string, 4> keys{"k/bob", "k/alice", "k/bob", "k/carol"};
     std::array<TestCall, 4> waiting;
     for (std::size_t i = 0; i < keys.size(); ++i) {
-        worker.arrive(waiting[i], keys[i]);
+        worker.claim(waiting[i], keys[i]);
         ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == i + 1; }));
     }
     worker.settle(first, "k/alice", Released{});
@@ -197,7 +197,7 @@ TEST(RedisStore, AReleasePromotesTheFirstWaiter) {
     worker.asked(first, "k");
     std::array<TestCall, 3> waiting;
     for (TestCall& call : waiting)
-        worker.arrive(call, "k");
+        worker.claim(call, "k");
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 3; }));
     worker.settle(first, "k", Released{});
     ASSERT_TRUE(worker.run.until([&] { return waiting[0].results == 1; }));
@@ -227,8 +227,8 @@ TEST(RedisStore, WaitingEndsAtItsTimeoutAtTheBoundAndWhenTheClientLeaves) {
     Worker worker(settings);
     TestCall first, slow, leaver, third;
     worker.asked(first, "k");
-    worker.arrive(leaver, "k");
-    worker.arrive(slow, "k", {.wait_timeout = 1500ms});
+    worker.claim(leaver, "k");
+    worker.claim(slow, "k", {.wait_timeout = 1500ms});
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 2; }));
     EXPECT_EQ(worker.asked(third, "k").as<Conflict>()->why, ConflictReason::kInFlight);
     ASSERT_TRUE(worker.run.until([&] { return slow.results == 1; }));
@@ -249,9 +249,9 @@ TEST(RedisStore, ACanceledPollerDoesNotBlockOtherWaiters) {
     Worker other(worker.shared);
     TestCall first, leaver, second;
     worker.asked(first, "k");
-    other.arrive(leaver, "k");
+    other.claim(leaver, "k");
     ASSERT_TRUE(other.eventually([&] { return other.shared->waiting == 1; }));
-    other.arrive(second, "k");
+    other.claim(second, "k");
     ASSERT_TRUE(other.eventually([&] { return other.shared->waiting == 2; }));
     // The queue polls meanwhile, so its first waiter has a call in flight.
     server.pause();
@@ -272,7 +272,7 @@ TEST(RedisStore, CommandsOfOneTurnShareOneWrite) {
     const std::uint64_t before = worker.backend->writes();
     worker.run.in_event([&] {
         for (std::size_t i = 0; i < calls.size(); ++i)
-            worker.client->arrive(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
+            worker.client->claim(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
     });
     ASSERT_TRUE(worker.run.until([&] { return calls.back().results == 1; }));
     EXPECT_EQ(worker.backend->writes() - before, 1u);
