@@ -264,7 +264,7 @@ class Store {
 
     // Returns true once that many clients have ended their first attempt to connect, with or without success.
     // The sidecar's readiness waits for this. Any thread may call it.
-    virtual bool settled(unsigned /*clients*/) const { return true; }
+    virtual bool has_tried_connecting(unsigned /*clients*/) const { return true; }
 
     // Returns nullopt once the store has worked. The main thread calls this.
     virtual std::optional<StartProblem> start_problem() const { return std::nullopt; }

@@ -157,7 +157,7 @@ class PostgresStore final : public Store, private Batcher::Listener {
                 return std::make_unique<PostgresBackend>(loop, *state_, pool_, listener);
             });
     }
-    bool settled(unsigned clients) const override { return state_->counts.tried >= clients; }
+    bool has_tried_connecting(unsigned clients) const override { return state_->counts.tried >= clients; }
     std::optional<StartProblem> start_problem() const override {
         if (state_->has_worked) return std::nullopt;
         const Problem problem = state_->problems.current();

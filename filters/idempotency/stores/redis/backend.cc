@@ -76,7 +76,7 @@ bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> don
 
     // A server that has restarted may have lost the format marker, so claims wait until it has been checked
     // again. A Redis Cluster does not wait, because one master must not delay the others.
-    const bool check_is_due = checking_format_ || !router_.tried();
+    const bool check_is_due = checking_format_ || !router_.connect_result_known();
     const bool format_checked =
         shared_.format == RedisFormat::kCurrent && (!check_is_due || router_.names().sharded);
     const auto owner = behind_owners_.find(claim.request.operation);
@@ -152,7 +152,7 @@ void RedisBackend::check_format() {
         checking_format_ = false;
         // If the check timed out while the link was reconnecting, the claims fail instead of waiting for
         // another check.
-        const bool timed_out = !router_.tried() && !router_.names().sharded;
+        const bool timed_out = !router_.connect_result_known() && !router_.names().sharded;
         send_deferred(std::exchange(behind_format_check_, {}),
                       shared_.format == RedisFormat::kCurrent && !timed_out);
     });
@@ -162,11 +162,11 @@ void RedisBackend::on_links_changed() {
     const bool was_up = up_;
     // The backend stays up while it connects to a new master or replaces a closed idle connection, so that
     // requests wait instead of failing.
-    up_ = router_.ready() || (was_up && !router_.tried());
+    up_ = router_.ready() || (was_up && !router_.connect_result_known());
     if (up_ && !was_up) listener_.on_backend_up();
     if (!up_ && was_up) listener_.on_backend_down();
 
-    if (tried_ || !router_.tried()) return;
+    if (tried_ || !router_.connect_result_known()) return;
     tried_ = true;
     listener_.on_backend_tried();
 }

@@ -141,7 +141,7 @@ void RedisLink::become_ready() {
     if (!handshake_->cluster()) error_log_.on_risks(redis_risks(handshake_->info(), settings_));
     error_log_.on_recovered(where_);
     replicas_missing_ = false;
-    tried_ = true;
+    connect_result_known_ = true;
     was_ready_ = true;
     lost_connection_ = false;
 
@@ -193,7 +193,7 @@ void RedisLink::on_broken(const std::string& why) {
     }
 
     disconnect();
-    tried_ = false;
+    connect_result_known_ = false;
     // Reconnect to the address that worked. The next one may not: "localhost" also resolves to ::1, where
     // the server may not listen.
     --attempts_;
@@ -205,7 +205,7 @@ void RedisLink::fail(RedisError kind, std::string_view error) {
 
     error_log_.on_error(kind, where_, error, loop_.now());
     disconnect();
-    tried_ = true;
+    connect_result_known_ = true;
 
     const std::deque<PendingCall> lost[] = {std::exchange(unconfirmed_, {}), std::exchange(calls_, {})};
     changed_(*this);

@@ -66,7 +66,7 @@ class RedisLink final : private RedisConnection::Listener {
 
     // Returns false during the first attempt to connect, and during the attempt that replaces a closed idle
     // connection. Requests should wait for the result of these attempts.
-    bool tried() const { return tried_; }
+    bool connect_result_known() const { return connect_result_known_; }
 
     // Returns true if the link's latest change has ended a connection that was ready.
     bool lost_connection() const { return lost_connection_; }
@@ -201,7 +201,7 @@ class RedisLink final : private RedisConnection::Listener {
     // An error was logged on an open connection, so the next good reply logs the recovery.
     bool error_reported_ = false;
 
-    bool tried_ = false;
+    bool connect_result_known_ = false;
     bool was_ready_ = false;
     bool lost_connection_ = false;
     std::uint64_t connection_id_ = 0;

@@ -41,8 +41,8 @@ bool RedisRouter::ready() const {
     return std::ranges::any_of(masters_, &RedisLink::ready);
 }
 
-bool RedisRouter::tried() const {
-    return std::ranges::all_of(masters_, &RedisLink::tried);
+bool RedisRouter::connect_result_known() const {
+    return std::ranges::all_of(masters_, &RedisLink::connect_result_known);
 }
 
 bool RedisRouter::refused() const {
@@ -100,7 +100,7 @@ void RedisRouter::on_link_changed(RedisLink& link) {
     }
 
     if (link.lost_connection() && contains(masters_, &link)) listener_.on_master_lost();
-    if (link.tried() && !waiting_.empty()) loop_.schedule(resend_timer_, Duration(0));
+    if (link.connect_result_known() && !waiting_.empty()) loop_.schedule(resend_timer_, Duration(0));
     listener_.on_links_changed();
     if (link.ready() && contains(masters_, &link)) listener_.on_master_up();
 }
@@ -208,7 +208,7 @@ void RedisRouter::refresh_through(RedisLink& link, const std::function<void()>& 
 // Sends the slots of dead masters through the entry link. Without a slot table, only a redirect can name a
 // master's successor.
 void RedisRouter::forget_dead_owners() {
-    const auto is_dead = [](const RedisLink* owner) { return owner->tried() && !owner->ready(); };
+    const auto is_dead = [](const RedisLink* owner) { return owner->connect_result_known() && !owner->ready(); };
     std::ranges::replace_if(owners_, is_dead, entry_.get());
     find_shards();
 }
@@ -217,7 +217,7 @@ void RedisRouter::forget_dead_owners() {
 
 bool RedisRouter::send(RedisRequest request, Done done) {
     // Until the first handshake, it is unknown whether the server is a cluster.
-    if (!entry_->tried() && !entry_->was_ready()) return false;
+    if (!entry_->connect_result_known() && !entry_->was_ready()) return false;
     const auto routed = std::make_shared<RoutedRequest>(
         RoutedRequest{.request = std::move(request),
                       .done = std::move(done),
@@ -232,7 +232,7 @@ void RedisRouter::ask(RedisRequest request, const Done& done) {
 }
 
 bool RedisRouter::dispatch(const RoutedRequestRef& routed, RedisLink& link, bool asking) {
-    if (!link.tried()) return park(routed);
+    if (!link.connect_result_known()) return park(routed);
     if (asking && !link.submit({.command = redis_command({"ASKING"})}, [](const redisReply*) {}))
         return false;
     return link.submit(routed->request, [this, routed, &link, asking](const redisReply* reply) {
@@ -298,7 +298,7 @@ bool RedisRouter::park(const RoutedRequestRef& routed) {
     if (loop_.now() >= routed->waits_until || waiting_.size() >= RedisLink::kOutstandingMax ||
         waiting_bytes_ >= RedisLink::kOutstandingBytes) {
         RedisLink& owner = owner_of(routed->request.slot);
-        owner.on_error(owner.tried() ? RedisError::kMoving : RedisError::kSlow, {});
+        owner.on_error(owner.connect_result_known() ? RedisError::kMoving : RedisError::kSlow, {});
         return false;
     }
 

@@ -66,7 +66,7 @@ class RedisRouter {
     bool ready() const;
 
     // Returns true if RedisLink::tried() holds for each master.
-    bool tried() const;
+    bool connect_result_known() const;
 
     // Returns the names of the store's entries. They depend on whether the server is a cluster, and so may
     // change until the router is ready.

@@ -67,7 +67,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         };
         return std::make_unique<SharedClient>(loop, shared_->settings, shared_, metrics, make_backend);
     }
-    bool settled(unsigned clients) const override { return shared_->tried >= clients; }
+    bool has_tried_connecting(unsigned clients) const override { return shared_->tried >= clients; }
     std::optional<StartProblem> start_problem() const override {
         if (shared_->format == RedisFormat::kCurrent) return std::nullopt;
         if (shared_->format == RedisFormat::kOther)

@@ -54,7 +54,7 @@ struct Operator : Worker {
         TestCall call;
         const auto connected = store->connect(run.loop(), {});
         ++clients;
-        EXPECT_TRUE(run.until([&] { return store->settled(clients); }));
+        EXPECT_TRUE(run.until([&] { return store->has_tried_connecting(clients); }));
         run.in_event([&] { connected->claim(call, request_of(key), {}, run.loop().now()); });
         EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call.as<Forward>() != nullptr;
