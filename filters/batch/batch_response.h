@@ -18,7 +18,7 @@ enum class SecondTry : std::uint8_t {
 
 enum class AfterRefusal : std::uint8_t {
     // Every client gets the status of the call, which does not blame a single item. No idempotency key
-    // stores that status (key_fate.h).
+    // stores that status (key_disposition.h).
     kShareStatus,
 
     // Each half of the call is sent again, to isolate the bad item.

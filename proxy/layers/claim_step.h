@@ -20,7 +20,7 @@
 
 #include "config/settings/idempotency.h"
 #include "filters/filter.h"
-#include "filters/idempotency/rules/key_fate.h"
+#include "filters/idempotency/rules/key_disposition.h"
 #include "filters/idempotency/rules/rules.h"
 #include "proxy/request/response.h"
 

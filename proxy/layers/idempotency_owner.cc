@@ -150,15 +150,15 @@ void IdempotentRequest::take_grpc_code(std::optional<grpc::Code> code) {
     response_.not_executed = request_->not_executed(response_.status, /*retry_after=*/false, code);
 }
 
-idempotency::Report IdempotentRequest::report_of(const KeyFate& fate) const {
-    if (fate.state == KeyFate::State::kFreed) return idempotency::Released{};
-    if (fate.state == KeyFate::State::kUnknown) return idempotency::Aborted{};
+idempotency::Report IdempotentRequest::report_of(const KeyDisposition& disposition) const {
+    if (disposition.state == KeyDisposition::State::kFreed) return idempotency::Released{};
+    if (disposition.state == KeyDisposition::State::kUnknown) return idempotency::Aborted{};
 
     idempotency::Completion completion{
-        .status = static_cast<std::uint16_t>(fate.status), .response = nullptr, .rejected = fate.rejected};
-    if (fate.replay == KeyFate::Replay::kStatus) {
-        completion.response = status_only_response(fate.status);
-    } else if (fate.replay == KeyFate::Replay::kResponse) {
+        .status = static_cast<std::uint16_t>(disposition.status), .response = nullptr, .rejected = disposition.rejected};
+    if (disposition.replay == KeyDisposition::Replay::kStatus) {
+        completion.response = status_only_response(disposition.status);
+    } else if (disposition.replay == KeyDisposition::Replay::kResponse) {
         completion.response = request_->route->idempotency->codec.encode(
             request_->context.key->digest, completion.status, response_to_store());
     }
@@ -167,14 +167,14 @@ idempotency::Report IdempotentRequest::report_of(const KeyFate& fate) const {
 
 void IdempotentRequest::decide(OwnerEvent event) {
     response_.too_large = buffer_.too_large();
-    const std::optional<KeyFate> fate = fate_of(event, response_, policy_);
-    if (!fate) return;
+    const std::optional<KeyDisposition> disposition = disposition_of(event, response_, policy_);
+    if (!disposition) return;
     if (request_->late && event != OwnerEvent::kBrokenOff && event != OwnerEvent::kNotSent)
         request_->route->idempotency->late_responses[layer_.worker_.index()]->add();
 
     loop().cancel(unused_stream_timer_);
     request_->waits_for = WaitsFor::kStore;
-    advance(ClaimEvent::kReport, report_of(*fate));
+    advance(ClaimEvent::kReport, report_of(*disposition));
 }
 
 void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
@@ -305,7 +305,7 @@ void IdempotentRequest::continue_without_client() {
 // delivered nor stored. An exhausted memory budget alone does not justify interrupting the service.
 void IdempotentRequest::limit_unused_stream() {
     if (!claim_.is_owner() || !buffer_.exceeds_max() || unused_stream_timer_.scheduled()) return;
-    if (fate_of(OwnerEvent::kUnwanted, response_, policy_))
+    if (disposition_of(OwnerEvent::kUnwanted, response_, policy_))
         loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
 }
 

@@ -11,7 +11,7 @@
 #include "base/member_timer.h"
 #include "filters/idempotency/content_copies.h"
 #include "filters/idempotency/rules/claim_state.h"
-#include "filters/idempotency/rules/key_fate.h"
+#include "filters/idempotency/rules/key_disposition.h"
 #include "proxy/layers/claim_step.h"
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/layers/relay.h"
@@ -23,7 +23,7 @@ namespace outrider::proxy {
 using idempotency::ClaimEffect;
 using idempotency::ClaimEvent;
 using idempotency::ClaimPhase;
-using idempotency::KeyFate;
+using idempotency::KeyDisposition;
 using idempotency::OwnerEvent;
 using idempotency::OwnerResponse;
 using idempotency::PolicyRules;
@@ -105,9 +105,9 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     // These report the owner's outcome to the store.
     void take_grpc_code(std::optional<grpc::Code> code);
-    // Asks fate_of(), and reports the fate if there is one.
+    // Asks disposition_of(), and reports the fate if there is one.
     void decide(OwnerEvent event);
-    idempotency::Report report_of(const KeyFate& fate) const;
+    idempotency::Report report_of(const KeyDisposition& disposition) const;
     void on_settled(idempotency::Settled settled, bool durable) override;
     void finish_if_ready();
 

@@ -1,4 +1,4 @@
-#include "filters/idempotency/rules/key_fate.h"
+#include "filters/idempotency/rules/key_disposition.h"
 
 #include <optional>
 #include <vector>
@@ -8,12 +8,12 @@
 
 #include "base/http/grpc.h"
 
-namespace outrider::idempotency::key_fate_test {
+namespace outrider::idempotency::key_disposition_test {
 namespace {
 
 using enum OwnerEvent;
 using enum KeyPolicy;
-using State = KeyFate::State;
+using State = KeyDisposition::State;
 
 constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kReexecute, kFence, kDeduplicated, kWebhook, kContent};
 
@@ -22,9 +22,9 @@ struct Case {
     OwnerResponse response;
     KeyPolicy policy;
     unsigned flags;
-    std::optional<KeyFate> fate = fate_of(event, response, policy);
+    std::optional<KeyDisposition> disposition = disposition_of(event, response, policy);
 
-    bool is(State state) const { return fate && fate->state == state; }
+    bool is(State state) const { return disposition && disposition->state == state; }
     std::string text() const {
         return fmt::format("event {}, policy {}, status {}, gRPC {}, flags {:07b}", static_cast<int>(event),
                            static_cast<int>(policy), response.status, response.grpc_status.value_or(0),
@@ -63,7 +63,7 @@ std::vector<Case> all_cases() {
     return cases;
 }
 
-TEST(KeyFate, KeyIsReleasedOnlyByProofOrByASetting) {
+TEST(KeyDisposition, KeyIsReleasedOnlyByProofOrByASetting) {
     for (const Case& one : all_cases()) {
         if (!one.is(State::kFreed)) continue;
         const bool listed = one.response.not_executed && !one.response.other_attempt_sent;
@@ -72,7 +72,7 @@ TEST(KeyFate, KeyIsReleasedOnlyByProofOrByASetting) {
     }
 }
 
-TEST(KeyFate, KeyIsCompletedOnlyByAServiceResponse) {
+TEST(KeyDisposition, KeyIsCompletedOnlyByAServiceResponse) {
     for (const Case& one : all_cases()) {
         if (!one.is(State::kDone)) continue;
         const OwnerResponse& response = one.response;
@@ -80,53 +80,53 @@ TEST(KeyFate, KeyIsCompletedOnlyByAServiceResponse) {
         const bool stream_head = one.event == kUnwanted && response.is_stream && response.status / 100 == 2;
         const bool content_head = one.policy == kContent && response.status >= 200 && response.status < 400;
         ASSERT_TRUE(whole || stream_head || content_head) << one.text();
-        if (one.fate->replay != KeyFate::Replay::kResponse) continue;
+        if (one.disposition->replay != KeyDisposition::Replay::kResponse) continue;
         ASSERT_TRUE(whole && !response.too_large && one.policy != kWebhook) << one.text();
     }
 }
 
-TEST(KeyFate, BatchWideErrorIsNeverStoredUnderAClientKey) {
+TEST(KeyDisposition, BatchWideErrorIsNeverStoredUnderAClientKey) {
     for (const Case& one : all_cases())
         ASSERT_FALSE(one.response.shared_error && one.policy != kContent && one.is(State::kDone))
             << one.text();
-    EXPECT_EQ(fate_of(kHead, {.status = 429, .not_executed = true, .shared_error = true}, kAtMostOnce)->state,
+    EXPECT_EQ(disposition_of(kHead, {.status = 429, .not_executed = true, .shared_error = true}, kAtMostOnce)->state,
               State::kFreed);
 }
 
-TEST(KeyFate, EachEndDecidesAndOnlyStreamsAreClosed) {
+TEST(KeyDisposition, EachEndDecidesAndOnlyStreamsAreClosed) {
     for (const Case& one : all_cases()) {
-        ASSERT_TRUE(one.fate || one.event == kHead || one.event == kUnwanted) << one.text();
-        ASSERT_FALSE(one.fate && one.event == kUnwanted && !one.response.is_stream) << one.text();
+        ASSERT_TRUE(one.disposition || one.event == kHead || one.event == kUnwanted) << one.text();
+        ASSERT_FALSE(one.disposition && one.event == kUnwanted && !one.response.is_stream) << one.text();
         ASSERT_TRUE(one.event != kNotSent || one.is(State::kFreed)) << one.text();
         ASSERT_FALSE(one.policy == kContent && one.is(State::kUnknown)) << one.text();
     }
 }
 
-TEST(KeyFate, ARedirectBindsOnlyItsOwnCredentialsIfAMarkCanOverruleThat) {
-    EXPECT_TRUE(fate_of(kEnd, {.status = 302}, kFence)->rejected);
-    EXPECT_EQ(fate_of(kEnd, {.status = 302}, kAtMostOnce),
-              (KeyFate{.state = State::kDone, .replay = KeyFate::Replay::kResponse, .status = 302}));
+TEST(KeyDisposition, ARedirectBindsOnlyItsOwnCredentialsIfAMarkCanOverruleThat) {
+    EXPECT_TRUE(disposition_of(kEnd, {.status = 302}, kFence)->rejected);
+    EXPECT_EQ(disposition_of(kEnd, {.status = 302}, kAtMostOnce),
+              (KeyDisposition{.state = State::kDone, .replay = KeyDisposition::Replay::kResponse, .status = 302}));
 }
 
-TEST(KeyFate, ServerErrorFollowsThePolicyTable) {
+TEST(KeyDisposition, ServerErrorFollowsThePolicyTable) {
     for (const KeyPolicy policy : kPolicies) {
         // Request::not_executed() is true for each error of a webhook.
-        const State state = fate_of(kEnd, {.status = 500, .not_executed = policy == kWebhook}, policy)->state;
+        const State state = disposition_of(kEnd, {.status = 500, .not_executed = policy == kWebhook}, policy)->state;
         EXPECT_EQ(state == State::kFreed, rules_of(policy).on_server_error == PolicyRules::kFreeKey);
         EXPECT_EQ(state == State::kUnknown, rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown);
     }
 }
 
-TEST(KeyFate, NoServerErrorOfADeduplicatingUpstreamIsStored) {
+TEST(KeyDisposition, NoServerErrorOfADeduplicatingUpstreamIsStored) {
     for (const Case& one : all_cases()) {
         if (one.policy != kDeduplicated) continue;
         if (one.response.grpc_status.value_or(one.response.status) >= 500) {
             ASSERT_FALSE(one.is(State::kDone)) << one.text();
         } else {
-            ASSERT_EQ(one.fate, fate_of(one.event, one.response, kAtMostOnce)) << one.text();
+            ASSERT_EQ(one.disposition, disposition_of(one.event, one.response, kAtMostOnce)) << one.text();
         }
     }
 }
 
 }  // namespace
-}  // namespace outrider::idempotency::key_fate_test
+}  // namespace outrider::idempotency::key_disposition_test

@@ -1,13 +1,13 @@
-#include "filters/idempotency/rules/key_fate.h"
+#include "filters/idempotency/rules/key_disposition.h"
 
 #include "filters/idempotency/rules/not_executed.h"
 
 namespace outrider::idempotency {
 namespace {
-namespace fate {
+namespace disposition {
 
-constexpr KeyFate kFreed{.state = KeyFate::State::kFreed};
-constexpr KeyFate kUnknown{.state = KeyFate::State::kUnknown};
+constexpr KeyDisposition kFreed{.state = KeyDisposition::State::kFreed};
+constexpr KeyDisposition kUnknown{.state = KeyDisposition::State::kUnknown};
 
 // gRPC's CANCELLED and DEADLINE_EXCEEDED map to these statuses.
 constexpr int kGrpcCanceled = 499;
@@ -15,24 +15,24 @@ constexpr int kGrpcDeadlineExceeded = 504;
 
 // Decides the fate of the idempotency key if the response will not be stored, and otherwise returns nullopt.
 // This needs only the response headers, so that a stalled or unread body cannot keep such a key claimed.
-std::optional<KeyFate> after_refusal(const OwnerResponse& response, KeyPolicy policy) {
+std::optional<KeyDisposition> after_refusal(const OwnerResponse& response, KeyPolicy policy) {
     if (response.in_flight_upstream) return kFreed;
     if (policy == KeyPolicy::kContent) return response.status >= 400 ? std::optional(kFreed) : std::nullopt;
     if (!response.not_executed) return response.shared_error ? std::optional(kUnknown) : std::nullopt;
     return response.other_attempt_sent ? kUnknown : kFreed;
 }
 
-KeyFate after_break(const OwnerResponse& response, KeyPolicy policy) {
+KeyDisposition after_break(const OwnerResponse& response, KeyPolicy policy) {
     if (policy != KeyPolicy::kContent) return kUnknown;
     // Operators never resolve the keys of content-based deduplication, so these keys must not be left with an
     // unknown outcome.
     if (response.status == 0 || response.status >= 400 || response.changes_cookie) return kFreed;
-    return {.state = KeyFate::State::kDone, .status = response.status};
+    return {.state = KeyDisposition::State::kDone, .status = response.status};
 }
 
-KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
+KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
     // Check again, because a gRPC call's status code may have arrived only in the trailers.
-    if (const std::optional<KeyFate> refused = after_refusal(response, policy)) return *refused;
+    if (const std::optional<KeyDisposition> refused = after_refusal(response, policy)) return *refused;
     if (response.grpc_status == kGrpcCanceled || response.grpc_status == kGrpcDeadlineExceeded)
         return after_break(response, policy);
 
@@ -51,14 +51,14 @@ KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
 
     if (result >= 500 && rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown) return kUnknown;
 
-    KeyFate done{.state = KeyFate::State::kDone,
-                 .replay = KeyFate::Replay::kResponse,
+    KeyDisposition done{.state = KeyDisposition::State::kDone,
+                 .replay = KeyDisposition::Replay::kResponse,
                  .status = response.status,
                  .rejected = rejected && !response.other_attempt_sent};
     if (policy == KeyPolicy::kWebhook) {
-        done.replay = KeyFate::Replay::kStatus;
+        done.replay = KeyDisposition::Replay::kStatus;
     } else if (response.too_large) {
-        done.replay = KeyFate::Replay::kNothing;
+        done.replay = KeyDisposition::Replay::kNothing;
         done.status = result;
     }
     return done;
@@ -68,7 +68,7 @@ KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
 // nullopt if it must stay open. Clients often disconnect from a stream, which must not alert the operator
 // each time. Any other response ends by itself, and its handler may commit only then. A webhook's record
 // needs no body.
-std::optional<KeyFate> when_unwanted(OwnerResponse response, KeyPolicy policy) {
+std::optional<KeyDisposition> when_unwanted(OwnerResponse response, KeyPolicy policy) {
     if (!response.is_stream || response.status / 100 != 2 || policy == KeyPolicy::kWebhook)
         return std::nullopt;
     // Closing the stream may roll back the service's transaction.
@@ -77,23 +77,23 @@ std::optional<KeyFate> when_unwanted(OwnerResponse response, KeyPolicy policy) {
     return after_end(response, policy);
 }
 
-}  // namespace fate
+}  // namespace disposition
 }  // namespace
 
-std::optional<KeyFate> fate_of(OwnerEvent event, const OwnerResponse& response, KeyPolicy policy) {
+std::optional<KeyDisposition> disposition_of(OwnerEvent event, const OwnerResponse& response, KeyPolicy policy) {
     switch (event) {
         case OwnerEvent::kNotSent:
-            return fate::kFreed;
+            return disposition::kFreed;
         case OwnerEvent::kHead:
-            return fate::after_refusal(response, policy);
+            return disposition::after_refusal(response, policy);
         case OwnerEvent::kEnd:
-            return fate::after_end(response, policy);
+            return disposition::after_end(response, policy);
         case OwnerEvent::kBrokenOff:
-            return fate::after_break(response, policy);
+            return disposition::after_break(response, policy);
         case OwnerEvent::kUnwanted:
-            return fate::when_unwanted(response, policy);
+            return disposition::when_unwanted(response, policy);
     }
-    return fate::kUnknown;
+    return disposition::kUnknown;
 }
 
 }  // namespace outrider::idempotency

@@ -69,7 +69,7 @@ enum class OwnerEvent : std::uint8_t {
     kUnwanted,
 };
 
-struct KeyFate {
+struct KeyDisposition {
     enum class State : std::uint8_t { kFreed, kUnknown, kDone };
     enum class Replay : std::uint8_t { kNothing, kStatus, kResponse };
 
@@ -83,10 +83,10 @@ struct KeyFate {
     // The response binds only its own credentials; see Completion::rejected.
     bool rejected = false;
 
-    friend bool operator==(const KeyFate&, const KeyFate&) = default;
+    friend bool operator==(const KeyDisposition&, const KeyDisposition&) = default;
 };
 
 // Returns the key's fate. After kHead and kUnwanted it may return nothing, and the key stays in flight.
-std::optional<KeyFate> fate_of(OwnerEvent event, const OwnerResponse& response, KeyPolicy policy);
+std::optional<KeyDisposition> disposition_of(OwnerEvent event, const OwnerResponse& response, KeyPolicy policy);
 
 }  // namespace outrider::idempotency
