@@ -49,8 +49,8 @@ struct IdempotencyKey {
     // derived from the request itself.
     bool from_content = false;
 
-    // Identifies the sender (person_digest()). It is set only if `from_content` is true.
-    idempotency::Digest person{};
+    // Identifies the sender (end_user_digest()). It is set only if `from_content` is true.
+    idempotency::Digest end_user{};
 
     // True if the response to an equal request has changed a session cookie, and this request must not get
     // that response (content_copies.h).

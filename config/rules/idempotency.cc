@@ -108,9 +108,9 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& settings) {
 // Content-based deduplication treats equal requests within one scope as duplicates, so the scope must tell
 // people apart. A certificate or an unfamiliar header causes only a warning, because only the operator knows
 // whether it identifies one person.
-void check_scope_identifies_person(TableReader& table, const std::vector<Selector>& scope) {
+void check_scope_identifies_end_user(TableReader& table, const std::vector<Selector>& scope) {
     const auto may_be_personal = [](const Selector& entry) {
-        return can_name_person(entry) && !names_group(entry);
+        return can_name_end_user(entry) && !names_group(entry);
     };
     const std::string advice =
         "identical requests from two users may be treated as duplicates; specify what identifies a user, "
@@ -155,7 +155,7 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     if (!contains(settings.methods, "POST"))
         refuse("methods", "this mode covers only POST, which is missing from the list");
     if (!table.has("cookies") && !table.has_error("scope"))
-        check_scope_identifies_person(table, settings.scope);
+        check_scope_identifies_end_user(table, settings.scope);
     if (contains(settings.cookies, kCookiePlaceholder))
         table.warning(
             "cookies",

@@ -70,7 +70,7 @@ bool varies_per_request(std::string_view header) {
     return false;
 }
 
-bool can_name_person(const Selector& entry) {
+bool can_name_end_user(const Selector& entry) {
     using enum Selector::Kind;
     if (entry.kind != kHeader) return entry.kind == kQuery || entry.kind == kCaller;
     const std::string name = cgi_name(entry.name);
@@ -89,7 +89,7 @@ bool names_group(const Selector& entry) {
 }
 
 bool is_personal(const Selector& entry) {
-    return can_name_person(entry) && identifies_caller(entry.name) && !names_group(entry);
+    return can_name_end_user(entry) && identifies_caller(entry.name) && !names_group(entry);
 }
 
 }  // namespace outrider::config

@@ -30,7 +30,7 @@ bool varies_per_request(std::string_view name);
 // Returns whether `entry`, an element of the setting idempotency.scope, could identify one person. An address
 // or a User-Agent cannot, because many people share one. Neither can "credentials", which includes cookies
 // such as consent=yes.
-bool can_name_person(const Selector& entry);
+bool can_name_end_user(const Selector& entry);
 
 // Returns whether the entry's name suggests a value that a group shares, such as X-Tenant or X-Org-Id.
 bool names_group(const Selector& entry);

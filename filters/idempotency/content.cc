@@ -39,19 +39,19 @@ bool is_ignored_header(const Context& context, std::string_view name) {
 
 }  // namespace
 
-std::optional<std::string> person_of(const Context& context, const config::IdempotencySettings& keys) {
-    std::string person = named_cookies(context, keys.cookies);
-    if (person.empty() && !keys.cookies.empty()) return std::nullopt;
+std::optional<std::string> end_user_of(const Context& context, const config::IdempotencySettings& keys) {
+    std::string end_user = named_cookies(context, keys.cookies);
+    if (end_user.empty() && !keys.cookies.empty()) return std::nullopt;
 
     const Arena::Scratch scratch(*context.arena);
     for (const config::Selector& entry : keys.scope) {
-        if (!config::can_name_person(entry)) continue;
+        if (!config::can_name_end_user(entry)) continue;
         const std::string_view value = select_scope(entry, context).value_or("");
         if (value.empty()) return std::nullopt;
-        person.append("\n").append(value);
+        end_user.append("\n").append(value);
     }
-    if (person.empty()) return std::nullopt;
-    return person;
+    if (end_user.empty()) return std::nullopt;
+    return end_user;
 }
 
 std::string claimed_address(const Context& context) {

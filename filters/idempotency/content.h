@@ -20,7 +20,7 @@ namespace outrider::filters {
 // Returns the values by which keys.cookies and keys.scope identify one person. Returns nothing if the request
 // has none of the named cookies, is missing such a scope value, or has no identifying value at all. `keys`
 // may belong to another route. The result contains secrets, and must not be logged.
-std::optional<std::string> person_of(const Context& context, const config::IdempotencySettings& keys);
+std::optional<std::string> end_user_of(const Context& context, const config::IdempotencySettings& keys);
 
 // Returns each address that a forwarding header claims for the client, and then client_address(). Commas
 // separate the addresses, which have no ports. A client can forge these headers, so the result may only be

@@ -19,7 +19,7 @@ std::string recipient_value(const Context& context, bool client_left) {
     return address.hex().append(client_left ? " left" : "");
 }
 
-std::optional<std::string> person_on_any_path(const Context& context,
+std::optional<std::string> end_user_on_any_path(const Context& context,
                                               const config::IdempotencySettings& keys) {
     for (const std::string& name : keys.cookies) {
         std::string pair = named_cookies(context, {&name, 1});
@@ -32,18 +32,18 @@ std::optional<std::string> person_on_any_path(const Context& context,
     for (const config::Selector& entry : keys.scope) {
         if (config::is_personal(entry)) values += select_scope(entry, context).value_or("");
     }
-    if (values.empty()) return person_of(context, keys);
+    if (values.empty()) return end_user_of(context, keys);
     return values;
 }
 
 }  // namespace
 
-std::optional<idempotency::Digest> person_digest(const Context& context,
+std::optional<idempotency::Digest> end_user_digest(const Context& context,
                                                  const config::IdempotencySettings& keys) {
-    const std::optional<std::string> person = person_on_any_path(context, keys);
-    if (!person) return std::nullopt;
+    const std::optional<std::string> end_user = end_user_on_any_path(context, keys);
+    if (!end_user) return std::nullopt;
     // Never change this name: it is hashed into the stored ID of each user.
-    const idempotency::ScopeValue scope{.name = "person", .value = *person};
+    const idempotency::ScopeValue scope{.name = "person", .value = *end_user};
     return idempotency::key_digest({&scope, 1}, keys.key_namespace, {});
 }
 

@@ -28,7 +28,7 @@ namespace outrider::filters {
 // The person's requests to other paths may omit an additional cookie or a tenant. So only the first named
 // cookie that is present counts, or else the personal values of the scope. If two people thereby share an id,
 // a duplicate may be executed, but their keys still differ.
-std::optional<idempotency::Digest> person_digest(const Context& context,
+std::optional<idempotency::Digest> end_user_digest(const Context& context,
                                                  const config::IdempotencySettings& keys);
 
 // Returns whether the response `head` sets one of the cookies in `names` to another value than

@@ -146,7 +146,7 @@ FilterStatus refuse_missing_key(Context& context, std::string_view reason) {
 // Sets context.key, or refuses a request that cannot have a key. `person` is set only if the key is derived
 // from the request's content.
 FilterStatus accept_key(Context& context, const config::IdempotencySettings& settings, std::string_view key,
-                        const std::optional<idempotency::Digest>& person = {}) {
+                        const std::optional<idempotency::Digest>& end_user = {}) {
     if (context.request->upgrade)
         return refuse_malformed_key(context, "A connection upgrade cannot have an idempotency key.");
     // Webhook mode stores only the status of a 2xx response. A failed gRPC call also has status 200, and a
@@ -159,10 +159,10 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
     std::size_t room = sizeof(IdempotencyKey) + alignof(IdempotencyKey);
     void* place = context.arena->take(room);
     context.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room))
-        IdempotencyKey(settings.webhook() || person ? delivery_key_of(context, settings, key)
+        IdempotencyKey(settings.webhook() || end_user ? delivery_key_of(context, settings, key)
                                                     : key_of(context, settings, key));
-    context.key->from_content = person.has_value();
-    if (person) context.key->person = *person;
+    context.key->from_content = end_user.has_value();
+    if (end_user) context.key->end_user = *end_user;
     return Continue{};
 }
 
@@ -172,14 +172,14 @@ FilterStatus read_content(Context& context, const config::IdempotencySettings& s
     if (context.request->method_text() != "POST") return Continue{};
     // A gRPC stream or a tunnel may never end, so its body cannot be hashed. FilterLayer sets the same
     // outcome for a body that does not fit.
-    if (context.grpc || context.request->upgrade || !person_of(context, settings))
+    if (context.grpc || context.request->upgrade || !end_user_of(context, settings))
         context.key_outcome = KeyOutcome::kUnprotected;
     if (context.key_outcome == KeyOutcome::kUnprotected) return Continue{};
     if (context.body == nullptr) return NeedBody{};
 
-    const std::optional<idempotency::Digest> person = person_digest(context, settings);
-    return accept_key(context, settings, person->hex() + content_digest(context, *context.body).hex(),
-                      person);
+    const std::optional<idempotency::Digest> end_user = end_user_digest(context, settings);
+    return accept_key(context, settings, end_user->hex() + content_digest(context, *context.body).hex(),
+                      end_user);
 }
 
 // Reads an idempotency key from a single header with the syntax of Idempotency-Key.

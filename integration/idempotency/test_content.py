@@ -52,7 +52,7 @@ def subject(request, subjects):
     return subjects(request.param)
 
 
-def person():
+def end_user():
     return [("Cookie", f"consent=yes; session={fresh_key()}")]
 
 
@@ -69,7 +69,7 @@ def at(address):
 @every_store
 def test_identical_request_after_another_write_is_executed(subject):
     with endpoints(ORDERS) as (app,):
-        sidecar, alice = subject.serve(app.port, {"max_request": "1KiB"}), person()
+        sidecar, alice = subject.serve(app.port, {"max_request": "1KiB"}), end_user()
         assert executed(post(sidecar, fields=alice))
         for other in [{"body": b"amount=2"}, {"target": "/other"}, {"method": "DELETE"}, {"key": fresh_key()},
                       {"body": b"x" * 2000}]:
@@ -80,12 +80,12 @@ def test_identical_request_after_another_write_is_executed(subject):
 @every_store
 def test_reads_and_other_users_writes_do_not_supersede_a_write(subject):
     with endpoints(ORDERS) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         for body in b"a", b"b", b"a":
             assert executed(post(sidecar, body=body, fields=alice))
         sidecar.get("/other", fields=alice)
-        post(sidecar, fields=person())
-        post(sidecar, target="/other", fields=person())
+        post(sidecar, fields=end_user())
+        post(sidecar, target="/other", fields=end_user())
         assert not executed(post(sidecar, body=b"a", fields=alice))
 
 
@@ -95,7 +95,7 @@ def test_reads_and_other_users_writes_do_not_supersede_a_write(subject):
 def test_superseded_write_is_deduplicated_only_while_in_flight(subject, other, last):
     gate = Gate(ORDERS)
     with endpoints(Turns(gate, ORDERS)) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         with posted(sidecar, fields=alice) as first:
             wait_until(lambda: gate.waiting == 1)
             assert executed(post(sidecar, fields=alice, **other))
@@ -112,7 +112,7 @@ def test_concurrent_writes_of_one_user_are_all_executed_and_protected(subject):
         return all(executed(post(sidecar, body=b"%d %d" % (thread, i % 2), fields=alice)) for i in range(6))
 
     with endpoints(ORDERS) as (app,), ThreadPoolExecutor(4) as threads:
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         assert all(threads.map(alternate, range(4)))
         subject.wait_for_outcomes(first=24)
 
@@ -120,7 +120,7 @@ def test_concurrent_writes_of_one_user_are_all_executed_and_protected(subject):
 @pytest.mark.parametrize("subject", SHARED, indirect=True)
 def test_write_at_one_replica_supersedes_a_write_at_another(subject):
     with endpoints(ORDERS) as (app,):
-        one, alice = subject.serve(app.port), person()
+        one, alice = subject.serve(app.port), end_user()
         with sidecar_with(subject.store, keyed_body(app.port, CONTENT, match=PAY) + REST) as two:
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
             # Stop the clock, so that a delay on a busy machine does not cause the store write to be sent
@@ -138,7 +138,7 @@ def test_postgres_writes_only_for_a_user_with_a_live_record(subject):
 
     sql = subject.store.postgres.sql
     with endpoints(ORDERS) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         post(sidecar, fields=alice)
         ((newest,),) = sql("SELECT person FROM outrider.last_writes ORDER BY generation DESC LIMIT 1")
         assert [writes(), writes()] == [True, False]
@@ -155,7 +155,7 @@ def test_no_response_is_replayed_from_before_a_reconnect(kind):
     """The new connection may lead to a replica that has missed the user's later writes."""
     with StoreKind(kind, operation_timeout="10s") as store, endpoints(ORDERS) as (app,), \
             sidecar_with(store, keyed_body(app.port, CONTENT, match=PAY) + REST) as sidecar:
-        alice = person()
+        alice = end_user()
         assert [executed(post(sidecar, fields=alice)) for _ in range(2)] == [True, False]
         clock.sleep(0.1)
         if store.redis:
@@ -172,13 +172,13 @@ def test_no_response_is_replayed_from_before_a_reconnect(kind):
 def test_a_failing_store_fails_no_request_without_a_key_and_loses_no_write():
     with StoreKind("redis", operation_timeout="10s") as store, endpoints(ORDERS) as (app,):
         with sidecar_with(store, keyed_body(app.port, CONTENT, match=PAY) + REST) as sidecar:
-            alice = person()
+            alice = end_user()
             post(sidecar, fields=alice)
             store.redis.signal(signal.SIGSTOP)
             assert executed(post(sidecar, target="/other", fields=alice))
             store.redis.kill()
-            assert executed(post(sidecar, fields=person()))
-            problem_of(post(sidecar, fresh_key(), fields=person()), 503, "store")
+            assert executed(post(sidecar, fields=end_user()))
+            problem_of(post(sidecar, fresh_key(), fields=end_user()), 503, "store")
             wait_until(lambda: scrape(sidecar).sum("outrider_idempotency_requests_total",
                                                    outcome="unprotected") == 1)
             store.redis.start()
@@ -191,7 +191,7 @@ def test_a_failing_store_fails_no_request_without_a_key_and_loses_no_write():
 def test_new_session_is_replayed_only_to_a_waiting_duplicate_from_the_same_address(subject):
     gate, second_gate = Gate(NEW_SESSION), Gate(NEW_SESSION)
     with endpoints(Turns(gate, second_gate)) as (app,):
-        sidecar, guest = subject.serve(app.port), person()
+        sidecar, guest = subject.serve(app.port), end_user()
         with posted(sidecar, fields=guest + at(1)) as first:
             wait_until(lambda: gate.waiting == 1)
             with posted(sidecar, fields=guest + at(2)) as stranger:
@@ -210,7 +210,7 @@ def test_new_session_is_replayed_only_to_a_waiting_duplicate_from_the_same_addre
 def test_a_guest_who_twice_waited_for_another_guests_session_runs_without_a_key(subject):
     gates = Gate(NEW_SESSION), Gate(NEW_SESSION)
     with endpoints(Turns(*gates, NEW_SESSION)) as (app,), contextlib.ExitStack() as stack:
-        sidecar, guest = subject.serve(app.port), person()
+        sidecar, guest = subject.serve(app.port), end_user()
         clients = [stack.enter_context(posted(sidecar, fields=guest + at(1)))]
         wait_until(lambda: gates[0].waiting == 1)
         clients += [stack.enter_context(posted(sidecar, fields=guest + at(address))) for address in (2, 3)]
@@ -227,7 +227,7 @@ def test_a_guest_who_twice_waited_for_another_guests_session_runs_without_a_key(
 def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, address, runs_again):
     gate = Gate(NEW_SESSION)
     with endpoints(gate) as (app,):
-        sidecar, guest = subject.serve(app.port), person()
+        sidecar, guest = subject.serve(app.port), end_user()
         with posted(sidecar, fields=guest + at(1)) as first:
             wait_until(lambda: gate.waiting == 1)
             first.reset()
@@ -247,7 +247,7 @@ def test_a_client_that_leaves_with_its_new_session_keeps_it_to_itself(subject):
         gate(exchange)
 
     with endpoints(Turns(streams, NEW_SESSION)) as (app,):
-        sidecar, guest = subject.serve(app.port), person()
+        sidecar, guest = subject.serve(app.port), end_user()
         with posted(sidecar, fields=guest) as first:
             assert b"303" in first.wire.line()
             first.reset()
@@ -261,7 +261,7 @@ def test_a_client_that_leaves_with_its_new_session_keeps_it_to_itself(subject):
 def test_write_without_an_extra_cookie_or_tenant_still_supersedes(subject):
     with endpoints(ORDERS) as (app,):
         sidecar = subject.serve(app.port, {"cookies": ["session", "admin"], "scope": ["query:shop"]})
-        alice = person()
+        alice = end_user()
         for _ in range(2):
             assert executed(post(sidecar, target="/pay?shop=1", fields=alice + [("Cookie", "admin=1")]))
             post(sidecar, target="/other", fields=alice)
@@ -280,7 +280,7 @@ def test_a_cookie_that_is_only_renewed_is_replayed(subject):
 def test_a_response_that_is_not_stored_gives_a_browser_a_page_unless_it_began_a_session(subject):
     with endpoints(Turns(NEW_SESSION, ORDERS)) as (app,):
         sidecar = subject.serve(app.port, {"max_response": "1B"})
-        browser = person() + [("Accept", "text/html,*/*;q=0.8")]
+        browser = end_user() + [("Accept", "text/html,*/*;q=0.8")]
         assert all(executed(post(sidecar, fields=browser)) for _ in range(2))
         page = post(sidecar, fields=browser)
         assert (page.status, page.one("content-type")) == (409, b"text/html; charset=utf-8")
@@ -291,7 +291,7 @@ def test_a_response_that_is_not_stored_gives_a_browser_a_page_unless_it_began_a_
 def test_duplicate_gets_the_response_after_the_first_client_disconnects(subject):
     gate = Gate(ORDERS)
     with endpoints(gate) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         with posted(sidecar, fields=alice):
             wait_until(lambda: gate.waiting == 1)
         with posted(sidecar, fields=alice + [("X-Request-Id", "2"), ("Cookie", "_ga=2")]) as copy:
@@ -307,7 +307,7 @@ def test_duplicate_gets_the_response_after_the_first_client_disconnects(subject)
 @every_store
 def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
-        sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
+        sidecar, alice, key = subject.serve(app.port), end_user(), fresh_key()
         app.defer_accepts()
         # Stop the clock, so that a delay on a busy machine does not cause the store write to be sent early.
         with clock.stopped(settled=False):
@@ -327,7 +327,7 @@ def test_the_window_ends_before_the_attempt_would(subject):
 def test_the_window_counts_from_the_response(subject):
     gate = Gate(ORDERS)
     with endpoints(gate) as (app,):
-        sidecar, alice = subject.serve(app.port, cluster_keys={"read_timeout": "1h"}, timeout="1h"), person()
+        sidecar, alice = subject.serve(app.port, cluster_keys={"read_timeout": "1h"}, timeout="1h"), end_user()
         with posted(sidecar, fields=alice) as client:
             wait_until(lambda: gate.waiting == 1)
             subject.store.pass_time(2 * WINDOW)
@@ -340,7 +340,7 @@ def test_the_window_counts_from_the_response(subject):
 def test_only_a_2xx_or_3xx_keeps_the_key(subject):
     codes = [400, 409, 422, 500, 503]
     with endpoints(Turns(*map(status, codes), closes, ORDERS)) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         assert [post(sidecar, fields=alice).status for _ in range(len(codes) + 1)] == codes + [502]
         first = post(sidecar, fields=alice)
         assert_replay(post(sidecar, fields=alice), first)
@@ -350,7 +350,7 @@ def test_only_a_2xx_or_3xx_keeps_the_key(subject):
 def test_different_users_are_never_deduplicated_together(subject):
     with endpoints(ORDERS) as (app,):
         sidecar = subject.serve(app.port)
-        for fields in [person(), person()] + [[("Cookie", "consent=yes")], []] * 2:
+        for fields in [end_user(), end_user()] + [[("Cookie", "consent=yes")], []] * 2:
             response = post(sidecar, fields=fields)
             assert (response.status, response.one("idempotent-replayed")) == (303, None)
         subject.wait_for_outcomes(first=2, unprotected=4)
@@ -368,14 +368,14 @@ def test_a_cookie_that_no_client_sends_raises_an_alert(subject):
         for _ in range(3):
             post(sidecar, fields=[("Cookie", "sid=ada")])
         wait_until(alerts)
-        post(sidecar, fields=person())
+        post(sidecar, fields=end_user())
         wait_until(lambda: not alerts())
 
 
 @every_store
 def test_a_request_with_a_key_follows_the_usual_rules(subject):
     with endpoints(status(500)) as (app,):
-        sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
+        sidecar, alice, key = subject.serve(app.port), end_user(), fresh_key()
         first = post(sidecar, key, fields=alice)
         assert_replay(post(sidecar, key, fields=alice), first)
         problem_of(post(sidecar, key, body=b"amount=2", fields=alice), 422, "reused")
@@ -391,7 +391,7 @@ def test_a_success_that_breaks_off_keeps_the_key(subject):
         exchange.connection.half_close()
 
     with endpoints(breaks_off) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         assert post(sidecar, fields=alice).status == 502
         problem_of(post(sidecar, fields=alice), 409, "done")
 
@@ -400,14 +400,14 @@ def test_a_success_that_breaks_off_keeps_the_key(subject):
 def test_the_sidecar_does_not_retry_a_post_because_its_key_is_free(subject):
     with endpoints(status(500)) as (app,):
         sidecar = subject.serve(app.port, retry={**GENEROUS_RETRY, "on": ["5xx"]}, upstream_deduplicates=True)
-        assert (post(sidecar, fields=person()).status, heads(app)) == (500, 1)
+        assert (post(sidecar, fields=end_user()).status, heads(app)) == (500, 1)
 
 
 @any_store
 def test_body_above_max_request_is_forwarded_unprotected(subject):
     body = b"x" * 300_000
     with endpoints(echo) as (app,):
-        sidecar, alice = subject.serve(app.port, {"max_request": "1KiB"}), person()
+        sidecar, alice = subject.serve(app.port, {"max_request": "1KiB"}), end_user()
         head = f"POST /pay HTTP/1.1\r\nHost: test\r\nCookie: {alice[0][1]}\r\nTransfer-Encoding: chunked\r\n"
         chunked = head.encode() + b"\r\n%x\r\n%s\r\n0\r\n\r\n" % (len(body), body)
         for _ in range(2):
@@ -425,7 +425,7 @@ def test_a_duplicate_may_have_another_multipart_boundary(subject):
                     fields=alice + [("Content-Type", f"multipart/form-data; boundary={boundary}")])
 
     with endpoints(ORDERS) as (app,):
-        sidecar, alice = subject.serve(app.port), person()
+        sidecar, alice = subject.serve(app.port), end_user()
         first = upload("a", "one")
         assert_replay(upload("longer", "one"), first)
         assert upload("a", "two").one("idempotent-replayed") is None
@@ -435,7 +435,7 @@ def test_after_kill_9_a_response_is_replayed_and_a_lost_attempt_holds_its_key_un
     gate = Gate(lambda exchange: None)
     with StoreKind("log", movable_clock=True) as store, endpoints(Turns(ORDERS, gate, ORDERS)) as (app,):
         with sidecar_with(store, keyed_body(app.port, CONTENT, match=PAY, timeout="100s")) as sidecar:
-            alice, bob = person(), person()
+            alice, bob = end_user(), end_user()
             first = post(sidecar, fields=alice)
             with posted(sidecar, fields=bob):
                 wait_until(lambda: gate.waiting == 1)
@@ -457,7 +457,7 @@ def test_a_duplicate_through_a_follower_is_the_same_request():
             sidecar.body = sidecar.body.replace("[[cluster]]", keyed) + store.table()
         with group:
             group.leader()
-            alice = person()
+            alice = end_user()
             responses = [post(one, fields=alice) for one in group.sidecars]
             assert [one.one("idempotent-replayed") for one in responses] == [None, b"true", b"true"]
             assert len(group.written) == 1

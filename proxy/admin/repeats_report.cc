@@ -79,13 +79,13 @@ std::string repeats_details(const config::RouteSettings& route, const PathRepeat
     std::string lacks = "had no cookie or credential";
     if (route.idempotency && !route.idempotency->cookies.empty()) {
         lacks = fmt::format("had no cookie {}", fmt::join(route.idempotency->cookies, " or "));
-        if (std::ranges::any_of(route.idempotency->scope, config::can_name_person))
+        if (std::ranges::any_of(route.idempotency->scope, config::can_name_end_user))
             lacks += ", or had no value for a scope entry";
     } else if (row.content_mode) {
         lacks = "had no value for a scope entry";
     }
 
-    add(PassReason::kNoPerson, lacks);
+    add(PassReason::kNoEndUser, lacks);
     add(PassReason::kFieldDiffers, fields.empty() ? "omitted a header of the original request"
                                                   : fmt::format("differed in {}", fmt::join(fields, ", ")));
     add(PassReason::kTooLarge, "had a body larger than max_request");
@@ -216,7 +216,7 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
     if (row.passed(PassReason::kFieldDiffers) != 0 && is_plain_post(row))
         return "If such a header only holds an attempt number or a timestamp, content-based deduplication "
                "can ignore it: see ignore_headers. Otherwise, these are different requests.";
-    if (row.content_mode && row.passed(PassReason::kNoPerson) != 0 && !row.cookies.empty())
+    if (row.content_mode && row.passed(PassReason::kNoEndUser) != 0 && !row.cookies.empty())
         return fmt::format("The duplicates had these cookies: {}.", cookie_names(row));
     if (route.idempotency && row.repeats_with_key != 0 && !route.idempotency->covers(row.method)) {
         const bool fenced = route.idempotency->on_unknown == config::OnUnknown::kFence;

@@ -216,12 +216,12 @@ void IdempotentRequest::ask_store() {
     idempotency::IdempotencyPolicy terms = claim_terms(*request_->route->settings, policy_);
     if (policy_ == KeyPolicy::kContent) {
         const filters::IdempotencyKey& key = *request_->context.key;
-        keyed_.person = key.person;
-        keyed_.label.key = key.person.hex();
+        keyed_.end_user = key.end_user;
+        keyed_.label.key = key.end_user.hex();
         // A stored response must not be replayed after execute_copy() has rejected it. Nor may it be replayed
         // if the sender has since made a write that the store has missed.
         const auto& missed_writes = request_->route->idempotency->store->missed_writes;
-        terms.stale_after = key.cookie_changed ? Duration(0) : missed_writes.time_since(key.person, now());
+        terms.stale_after = key.cookie_changed ? Duration(0) : missed_writes.time_since(key.end_user, now());
     }
     store().claim(*this, keyed_, terms, now());
 }
@@ -405,7 +405,7 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         }
         // This anonymous user now has the new cookie, so a later request with the old cookie is not a
         // duplicate.
-        if (!buffer_.client_left()) overtake_own_person();
+        if (!buffer_.client_left()) invalidate_own_end_user();
     }
 
     // A request that owns the key still counts as executed if it gets the response stored with its own mark.
@@ -428,9 +428,9 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
 void IdempotentRequest::forward_without_store() {
     if (policy_ == KeyPolicy::kContent) {
         // The store has missed this write, so it might still replay the user's earlier response (see
-        // overtake_layer.h).
-        request_->route->idempotency->store->missed_writes.add(request_->context.key->person, now());
-        overtake_own_person();
+        // user_write_layer.h).
+        request_->route->idempotency->store->missed_writes.add(request_->context.key->end_user, now());
+        invalidate_own_end_user();
     }
 
     request_->context.flags.set(filters::Flag::kStoreError);

@@ -86,9 +86,9 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
         return policy_ == KeyPolicy::kContent &&
                filters::changes_cookie(request_->context, settings().cookies, head);
     }
-    // Tells the store that this sender's earlier requests must no longer be replayed (overtake_layer.h).
-    void overtake_own_person() {
-        store().overtake(request_->context.key->person, [](bool) {});
+    // Tells the store that this sender's earlier requests must no longer be replayed (user_write_layer.h).
+    void invalidate_own_end_user() {
+        store().invalidate(request_->context.key->end_user, [](bool) {});
     }
     void execute_copy();
     // Returns the record. If the response changes the sender's cookie, an added line says who may get it.

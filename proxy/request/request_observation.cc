@@ -39,7 +39,7 @@ std::uint64_t observed_field_digest(std::uint64_t seed, const filters::ContentFi
 
 struct ObservedSender {
     std::uint64_t digest = 0;
-    bool is_person = false;
+    bool is_end_user = false;
     std::string_view cookies{};
 };
 
@@ -50,15 +50,15 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
     const auto& keys = context.idempotency_settings();
     const bool route_names_people = keys && (keys->content() || !keys->cookies.empty() ||
                                              std::ranges::any_of(keys->scope, config::is_personal));
-    const std::optional<std::string> person =
-        route_names_people ? filters::person_of(context, *keys) : std::nullopt;
-    ObservedSender sender{.digest = person ? chained_hash(seed, *person) : seed};
+    const std::optional<std::string> end_user =
+        route_names_people ? filters::end_user_of(context, *keys) : std::nullopt;
+    ObservedSender sender{.digest = end_user ? chained_hash(seed, *end_user) : seed};
     bool has_credential = false;
     const auto add = [&](const filters::ContentField& field) {
         if (iequals(field.name, key_header) || (keys && keys->key_in_field(field.name))) return;
         const std::uint64_t digest = observed_field_digest(seed, field);
         // Sec-Fetch-User looks like a credential, but browsers also send it for anonymous users.
-        if (person || field.kind != filters::FieldKind::kCredential ||
+        if (end_user || field.kind != filters::FieldKind::kCredential ||
             iequals(field.name, "Sec-Fetch-User")) {
             fields.push_back({.name = field.name, .digest = digest});
             return;
@@ -70,15 +70,15 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
     for (const http::FieldRef& field : context.edits.received_fields()) {
         if (field.id != http::FieldId::kCookie || field.dropped) continue;
         sender.cookies = context.request->value(field);
-        if (!person || keys->cookies.empty())
+        if (!end_user || keys->cookies.empty())
             add({.name = "Cookie", .value = sender.cookies, .kind = filters::FieldKind::kCredential});
     }
 
-    sender.is_person = route_names_people ? person.has_value() : has_credential || !sender.cookies.empty();
+    sender.is_end_user = route_names_people ? end_user.has_value() : has_credential || !sender.cookies.empty();
 
     // Many anonymous users have identical cookies, such as consent=yes, so include the client's address. Only
     // the first address is the client's; the rest belong to proxies.
-    if (!sender.is_person || (!person && !has_credential)) {
+    if (!sender.is_end_user || (!end_user && !has_credential)) {
         const std::string addresses = filters::claimed_address(context);
         sender.digest =
             chained_hash(sender.digest, std::string_view(addresses).substr(0, addresses.find(',')));
@@ -162,7 +162,7 @@ bool Request::end_observation() {
         seen.sender = sender.digest;
         seen.fields = fields;
         seen.cookies = sender.cookies;
-        seen.reason = sender.is_person ? pass_reason(*this) : PassReason::kNoPerson;
+        seen.reason = sender.is_end_user ? pass_reason(*this) : PassReason::kNoEndUser;
     }
 
     const bool repeat = configuration->shared->repeats->record(seen);

@@ -16,7 +16,7 @@
 #include "proxy/layers/forward_layer.h"
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/layers/leader_layer.h"
-#include "proxy/layers/overtake_layer.h"
+#include "proxy/layers/user_write_layer.h"
 #include "proxy/request/exchange.h"
 #include "proxy/request/traffic.h"
 #include "proxy/server/placement.h"
@@ -374,7 +374,7 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
     if (settings.batch)
         layer = Ref<Layer>(new BatchLayer(*this, *settings.batch, route.batch[index_], std::move(layer)));
     layer = Ref<Layer>(new IdempotencyLayer(*this, store, std::move(layer)));
-    if (route.overtakes) layer = Ref<Layer>(new OvertakeLayer(std::move(layer)));
+    if (route.invalidates) layer = Ref<Layer>(new UserWriteLayer(std::move(layer)));
     layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
     if (route.to_leader == nullptr) return layer;
     layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader, nullptr)));

@@ -325,7 +325,7 @@ void list_content_routes(ListenerEntry& listener) {
             listener.content_routes.push_back(i);
     }
     for (RouteEntry& route : listener.routes)
-        route.overtakes = !listener.content_routes.empty();
+        route.invalidates = !listener.content_routes.empty();
 }
 
 std::shared_ptr<RecentWarning> dropped_forwarding(const config::ListenerSettings& listener,

@@ -115,8 +115,8 @@ struct RouteEntry {
     // This is true for a forwarding route. No request matches such a route directly.
     bool forwards = false;
 
-    // This is true if the listener has content_routes. The route then needs an OvertakeLayer.
-    bool overtakes = false;
+    // This is true if the listener has content_routes. The route then needs an UserWriteLayer.
+    bool invalidates = false;
 
     const RouteEntry* to_leader = nullptr;           // a guarded route's forwarding route
     const config::Selector* partition_by = nullptr;  // null without partitions

@@ -146,7 +146,7 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
 
 std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const ObservedRequest& request) {
     // Anonymous clients behind one address differ only in their headers.
-    const bool is_anonymous = request.reason == PassReason::kNoPerson;
+    const bool is_anonymous = request.reason == PassReason::kNoEndUser;
     if (!request.content || (is_anonymous && !request.key)) return std::nullopt;
 
     Similar latest{.content = *request.content,
@@ -171,7 +171,7 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
 }
 
 bool RepeatObserver::follows_other_write(const ObservedRequest& request) {
-    if (!request.content || request.reason == PassReason::kNoPerson) return false;
+    if (!request.content || request.reason == PassReason::kNoEndUser) return false;
     constexpr std::uint64_t kLowerHalf = 0xffff'ffff;
     const std::uint64_t entry = (request.sender & ~kLowerHalf) | (whole_digest(request) & kLowerHalf);
     const std::uint64_t last = last_writes_[request.sender % last_writes_.size()].exchange(entry);

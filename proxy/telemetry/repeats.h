@@ -40,7 +40,7 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text);
 enum class PassReason : std::uint8_t {
     kNone,
     // The request has no cookie or credential that identifies its sender.
-    kNoPerson,
+    kNoEndUser,
     // The body is larger than max_request.
     kTooLarge,
     // A header differs from the first request's.

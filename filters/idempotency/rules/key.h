@@ -161,7 +161,7 @@ struct KeyedRequest {
 
     // Identifies the sender for content-based deduplication (rules.h), and is unset otherwise. With a person,
     // label.key must be person->hex().
-    std::optional<Digest> person{};
+    std::optional<Digest> end_user{};
 
     // The store sets this once a person's request has found its key in flight. That request then stays a
     // duplicate, even if the person sends another write meanwhile.

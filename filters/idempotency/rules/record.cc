@@ -23,8 +23,8 @@ enum class Type : std::uint8_t {
 
 constexpr std::uint8_t kRejected = 1;
 constexpr std::uint8_t kHasOperation = 2;  // always set
-constexpr std::uint8_t kOfPerson = 4;
-constexpr std::uint8_t kOvertaken = 8;
+constexpr std::uint8_t kOfEndUser = 4;
+constexpr std::uint8_t kInvalidated = 8;
 
 // This limit is above any value that parse_duration() accepts, and far below the point where nanoseconds
 // overflow.
@@ -56,8 +56,8 @@ struct Writer {
         number(stored.claimed.unix_micros);
         number(stored.expires.unix_micros);
         number(static_cast<std::uint8_t>((stored.rejected ? kRejected : 0) |
-                                         (stored.of_person ? kOfPerson : 0) |
-                                         (stored.overtaken ? kOvertaken : 0) | kHasOperation));
+                                         (stored.of_end_user ? kOfEndUser : 0) |
+                                         (stored.invalidated ? kInvalidated : 0) | kHasOperation));
         digest(stored.operation);
         number(stored.attempt_end.unix_micros);
         number(stored.window_end.unix_micros);
@@ -117,10 +117,10 @@ struct Reader {
         stored.expires = {number<std::int64_t>()};
 
         const auto flags = number<std::uint8_t>();
-        if ((flags & ~(kRejected | kOfPerson | kOvertaken)) != kHasOperation) refuse("has an invalid flag");
+        if ((flags & ~(kRejected | kOfEndUser | kInvalidated)) != kHasOperation) refuse("has an invalid flag");
         stored.rejected = (flags & kRejected) != 0;
-        stored.of_person = (flags & kOfPerson) != 0;
-        stored.overtaken = (flags & kOvertaken) != 0;
+        stored.of_end_user = (flags & kOfEndUser) != 0;
+        stored.invalidated = (flags & kInvalidated) != 0;
 
         stored.operation = digest();
         stored.attempt_end = {number<std::int64_t>()};
@@ -252,8 +252,8 @@ Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& an
                            .operation = state.operation,
                            .rejected = state.rejected,
                            .label = state.label,
-                           .of_person = state.of_person,
-                           .overtaken = state.overtaken};
+                           .of_end_user = state.of_end_user,
+                           .invalidated = state.invalidated};
     switch (state.phase) {
         case KeyPhase::kInFlight:
             return InFlightRecord{stored, state.owner.token};
@@ -292,8 +292,8 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         state.attempt_end = after_claim(stored.attempt_end);
         state.window_end = after_claim(stored.window_end);
         state.label = stored.label;
-        state.of_person = stored.of_person;
-        state.overtaken = stored.overtaken;
+        state.of_end_user = stored.of_end_user;
+        state.invalidated = stored.invalidated;
         return state;
     };
 

@@ -52,8 +52,8 @@ struct StoredKey {
     Digest operation{};
     bool rejected = false;
     PackedLabel label{};
-    bool of_person = false;
-    bool overtaken = false;
+    bool of_end_user = false;
+    bool invalidated = false;
 };
 
 struct InFlightRecord {

@@ -10,7 +10,7 @@ namespace {
 
 bool same_request(const KeyState& key, const KeyedRequest& request) {
     return key.fingerprint == request.fingerprint &&
-           key.operation == request.person.value_or(request.operation);
+           key.operation == request.end_user.value_or(request.operation);
 }
 
 // Returns Wait or Conflict for a duplicate. The wait ends no later than `wake_at`, the time at which the
@@ -88,11 +88,11 @@ UnknownReason why_unknown(const KeyState& key) {
 }
 
 bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
-    if (!claim_request.request.person || claim_request.request.saw_in_flight) return false;
+    if (!claim_request.request.end_user || claim_request.request.saw_in_flight) return false;
     if (phase_at(key, claim_request.now) == KeyPhase::kInFlight) return false;
     // A key whose response was evicted is stale too. Several anonymous users can look like one user, and only
     // the response says which of them sent the first request (filters/idempotency/content_copies.h).
-    return key.overtaken || key.response_evicted ||
+    return key.invalidated || key.response_evicted ||
            std::max(claim_request.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
 
@@ -125,11 +125,11 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
                    .overlaps = policy.on_lost_owner == OnLostOwner::kDeduplicated,
                    .reported = false,
                    .rejected = false,
-                   .of_person = claim_request.request.person.has_value(),
+                   .of_end_user = claim_request.request.end_user.has_value(),
                    .window_from_response = policy.window_from_response,
                    .status = 0,
                    .fingerprint = claim_request.request.fingerprint,
-                   .operation = claim_request.request.person.value_or(claim_request.request.operation),
+                   .operation = claim_request.request.end_user.value_or(claim_request.request.operation),
                    .owner = {claim_request.token, next},
                    .claimed = claim_request.now,
                    .lease_end = std::min(claim_request.now + policy.lease, attempt_end),

@@ -175,10 +175,10 @@ struct KeyState {
     bool rejected = false;
 
     // The key comes from content-based deduplication, and `operation` identifies its person.
-    bool of_person = false;
+    bool of_end_user = false;
 
     // The key's person has sent another write since the claim.
-    bool overtaken = false;
+    bool invalidated = false;
 
     // A full table has evicted the response.
     bool response_evicted = false;
@@ -209,7 +209,7 @@ struct KeyState {
     std::shared_ptr<const StoredResponse> response;
 
     // Returns true if this key, until it expires, keeps other keys from being claimed for its operation.
-    bool holds_operation() const { return phase != KeyPhase::kAbsent && !rejected && !overtaken; }
+    bool holds_operation() const { return phase != KeyPhase::kAbsent && !rejected && !invalidated; }
 
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }

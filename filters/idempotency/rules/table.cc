@@ -130,10 +130,10 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
     return effects;
 }
 
-std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
+std::vector<ReleasedRecord> IdempotencyTable::invalidate(const Digest& end_user,
                                                        const std::optional<Digest>& spared) {
     std::vector<ReleasedRecord> dropped;
-    const auto [first, last] = holders_.equal_range(person);
+    const auto [first, last] = holders_.equal_range(end_user);
     const std::vector<const Entry*> holders(first, last);
     for (const Entry* const holder : holders) {
         if (holder->first == spared) continue;
@@ -148,7 +148,7 @@ std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
         // Nothing needs to be written yet. The response's record will include this flag, and without that
         // record there is nothing to replay after a restart.
         untrack(entry);
-        state.overtaken = true;
+        state.invalidated = true;
         track(entry);
     }
     return dropped;
@@ -426,7 +426,7 @@ void IdempotencyTable::track(Entry& entry) {
         heap.add(entry, state.claimed);
         if (state.response != nullptr) responses_bytes_ += response_bytes(*state.response);
         if (is_final(state)) final_bytes_ += bytes_of(state);
-        if (state.of_person) people_bytes_ += bytes_of(state);
+        if (state.of_end_user) people_bytes_ += bytes_of(state);
     }
 }
 
@@ -446,7 +446,7 @@ void IdempotencyTable::untrack(Entry& entry) {
         heap.remove(entry);
         if (state.response != nullptr) responses_bytes_ -= response_bytes(*state.response);
         if (is_final(state)) final_bytes_ -= bytes_of(state);
-        if (state.of_person) people_bytes_ -= bytes_of(state);
+        if (state.of_end_user) people_bytes_ -= bytes_of(state);
     }
 }
 

@@ -86,7 +86,7 @@ struct EarlyLoss {
 // Returns true if the key's outcome cannot change any more. The key can still expire or be resolved by force,
 // and a correction (rules.h) can replace it if it is a rejection. Only final keys are archived.
 inline bool is_final(const KeyState& key) {
-    return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_person;
+    return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_end_user;
 }
 
 struct ClaimRequestEffects {             // carried out in this order
@@ -161,7 +161,7 @@ class IdempotencyTable {
     // Ends the replays of all keys of `person` except `spared`, because that person has sent another write. A
     // key in flight is only flagged, because it may have waiters. The other keys are removed, and the caller
     // writes the returned records.
-    std::vector<ReleasedRecord> overtake(const Digest& person, const std::optional<Digest>& spared);
+    std::vector<ReleasedRecord> invalidate(const Digest& end_user, const std::optional<Digest>& spared);
 
     // Extends a lease, like renewed() in rules.h. Also returns false if the lease has already expired and
     // there is no memory for the key's reserve. No record is written, since a restart gives every key in
@@ -207,7 +207,7 @@ class IdempotencyTable {
 
     // Returns false if set_room() or set_room_for_people() forbids a claim for this request.
     bool accepts(const KeyedRequest& request) const {
-        return accepts_keys_ && (!request.person || people_bytes_ < people_bytes_max_);
+        return accepts_keys_ && (!request.end_user || people_bytes_ < people_bytes_max_);
     }
 
     // Returns the highest log position of a response whose key has left the table or was claimed again, or 0

@@ -19,8 +19,8 @@ namespace outrider::idempotency {
 class MissedWrites {
   public:
     // Notes that the store may have missed a write of `person` at `now`. An entry never goes back in time.
-    void add(const Digest& person, Instant now) {
-        std::atomic<Instant>& last = last_[index_of(person)];
+    void add(const Digest& end_user, Instant now) {
+        std::atomic<Instant>& last = last_[index_of(end_user)];
         Instant known = last.load();
         while (known < now && !last.compare_exchange_weak(known, now)) {
         }
@@ -28,14 +28,14 @@ class MissedWrites {
 
     // Returns the time since the person's last missed write, or Duration::max() if there was none. The caller
     // uses the result as IdempotencyPolicy::stale_after.
-    Duration time_since(const Digest& person, Instant now) const {
-        const Instant last = last_[index_of(person)].load();
+    Duration time_since(const Digest& end_user, Instant now) const {
+        const Instant last = last_[index_of(end_user)].load();
         return last == Instant{} ? Duration::max() : now - last;
     }
 
   private:
     static constexpr std::size_t kEntries = 4096;
-    static std::size_t index_of(const Digest& person) { return DigestHash{}(person) % kEntries; }
+    static std::size_t index_of(const Digest& end_user) { return DigestHash{}(end_user) % kEntries; }
 
     std::array<std::atomic<Instant>, kEntries> last_{};
 };

@@ -96,7 +96,7 @@ class StoreClient {
     // reports that the person sent a write that claims no key. That write "overtakes" the person's earlier
     // writes, whose responses are then no longer replayed. The store writes only if the person has a live
     // key. `done` runs later. Returns false, and never calls `done`, if the store is down or overloaded.
-    virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
+    virtual bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) = 0;
 
     // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.
     virtual void close() = 0;

@@ -29,7 +29,7 @@ Reply = collections.namedtuple("Reply", "status body")
 @dataclasses.dataclass(eq=False)
 class Order:
     """An order that must be executed once. Sending the same object again creates a duplicate."""
-    person: str
+    end_user: str
     item: str
     method: str = "POST"
     key: str | None = None
@@ -39,7 +39,7 @@ class Order:
 
     def fields(self):
         key = {"Idempotency-Key": self.key} if self.key else {}
-        return {"Cookie": f"session={self.person}", "Content-Type": "application/json", **key}
+        return {"Cookie": f"session={self.end_user}", "Content-Type": "application/json", **key}
 
     def body(self):
         return None if self.method == "GET" else json.dumps(self.item).encode()
@@ -105,15 +105,15 @@ class ReplicatedShop(contextlib.ExitStack):
         if request.target == b"/probe":
             exchange.reply()
             return
-        person = request.one("cookie").decode().removeprefix("session=")
+        end_user = request.one("cookie").decode().removeprefix("session=")
         content = json.loads(body) if body else request.target.decode().partition("?")[2]
         is_bulk = request.target == b"/bulk"
         items = content if is_bulk else [content]
         if BAD_ITEM not in items:
-            self.executions.extend([Execution(person, item, replica, request) for item in items])
+            self.executions.extend([Execution(end_user, item, replica, request) for item in items])
         for gate in filter(None, [self.gates.get(item.split("-")[0]) for item in items]):
             gate.wait()
-        receipts = [[person, item] for item in items]
+        receipts = [[end_user, item] for item in items]
         exchange.reply(422 if BAD_ITEM in items else 200,
                        json.dumps(receipts if is_bulk else receipts[0]).encode())
 

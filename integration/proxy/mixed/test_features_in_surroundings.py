@@ -173,7 +173,7 @@ def rate_limits(shop, prove):
 
 
 def deliver(order, port, path="/orders"):
-    with RawClient(port, source=ADDRESSES[order.person]) as client:
+    with RawClient(port, source=ADDRESSES[order.end_user]) as client:
         response = client.request(order.request(path))
     return Reply(response.status, response.body)
 
@@ -221,7 +221,7 @@ class ProxyInFront(Surrounding):
     expose = send
 
     def occurred(self):
-        return all(one.request.tokens("x-forwarded-for")[0].decode() == ADDRESSES[one.person]
+        return all(one.request.tokens("x-forwarded-for")[0].decode() == ADDRESSES[one.end_user]
                    and one.request.one("x-request-start") for one in self.shop.executions)
 
 
@@ -240,7 +240,7 @@ class RetryingSdk(Surrounding):
         def relay(exchange):
             fields = [(name.decode(), value.decode()) for name, value in exchange.request.fields
                       if name not in (b"Host", b"Content-Length")]
-            with self.shop.first.client(source=ADDRESSES[order.person]) as client:
+            with self.shop.first.client(source=ADDRESSES[order.end_user]) as client:
                 response = client.request(
                     request_bytes(order.target(), "shop", fields, order.method, exchange.read_body() or None))
             if len(exchange.upstream.requests) <= responses_lost:
@@ -281,7 +281,7 @@ class LeavingClient(Surrounding):
     """The client sends its whole order, and closes without reading."""
 
     def expose(self, order):
-        with self.shop.first.client(source=ADDRESSES[order.person]) as client:
+        with self.shop.first.client(source=ADDRESSES[order.end_user]) as client:
             client.send(order.request())
         clock.settle()
 
@@ -336,13 +336,13 @@ def fates_in(shop):
     misdelivered."""
     orders, statuses = collections.defaultdict(set), collections.defaultdict(set)
     for order, future in shop.sent:
-        name = order.person, order.item
+        name = order.end_user, order.item
         orders[name].add(order)
         reply = future.result()
         if reply:
             statuses[name].add(reply.status)
             assert reply.status != 200 or tuple(json.loads(reply.body)) == name, "a misdelivered response"
-    executed = collections.Counter((one.person, one.item) for one in shop.executions)
+    executed = collections.Counter((one.end_user, one.item) for one in shop.executions)
     assert set(executed) <= set(orders), "an order was executed for another person"
     return {name: Fate(len(orders[name]), executed[name], statuses[name]) for name in orders}
 

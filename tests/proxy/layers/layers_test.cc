@@ -90,7 +90,7 @@ class Store final : public idempotency::StoreClient {
         open_.push_back(
             {.claimant = &claimant, .key = key.hex(), .settles = true, .report = std::move(report)});
     }
-    bool overtake(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
+    bool invalidate(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
     void close() override {}
 
     void clear() { done_.clear(); }

@@ -33,7 +33,7 @@ class KeyStore::Connection final : public idempotency::StoreClient {
         store_.submit({new_ticket(claimant), idempotency::SettleCommand{key, owner, std::move(report)}});
     }
     // The simulator does not use content-based deduplication.
-    bool overtake(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
+    bool invalidate(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
     void close() override { closed_ = true; }
 
     void post(idempotency::Reply reply) {

@@ -53,13 +53,13 @@ void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& own
     commands_.push_back({ticket, SettleCommand{key, owner, std::move(report)}});
 }
 
-bool LocalClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
-    if (handle_->client == nullptr || overtakes_.size() >= store_.commands_max_ ||
+bool LocalClient::invalidate(const Digest& end_user, std::function<void(bool recorded)> done) {
+    if (handle_->client == nullptr || invalidations_.size() >= store_.commands_max_ ||
         store_.stalled(loop_.now()))
         return false;
-    overtakes_.push_back(std::move(done));
+    invalidations_.push_back(std::move(done));
     loop_.add_turn_end(*this);
-    commands_.push_back({.ticket = {.client = handle_->id}, .what = OvertakeCommand{.person = person}});
+    commands_.push_back({.ticket = {.client = handle_->id}, .what = InvalidateCommand{.end_user = end_user}});
     return true;
 }
 
@@ -171,9 +171,9 @@ void LocalClient::deliver(const std::vector<Reply>& replies) {
     const Instant now = loop_.now();
     for (const Reply& reply : replies) {
         if (handle->client == nullptr) return;
-        if (std::holds_alternative<OvertakenReply>(reply.what)) {
-            const std::function<void(bool)> done = std::move(overtakes_.front());
-            overtakes_.pop_front();
+        if (std::holds_alternative<InvalidatedReply>(reply.what)) {
+            const std::function<void(bool)> done = std::move(invalidations_.front());
+            invalidations_.pop_front();
             done(true);
             continue;
         }

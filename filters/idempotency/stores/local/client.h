@@ -38,7 +38,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
 
     // For content-based deduplication, reports a new write from a sender, whose earlier responses are then no
     // longer replayed.
-    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
+    bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) override;
 
     void close() override;
 
@@ -82,7 +82,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     MemberTimer<&LocalClient::check_for_stall> stall_timer_{*this};
 
     // Holds the callback of each overtake() that awaits its reply, oldest first.
-    std::deque<std::function<void(bool)>> overtakes_;
+    std::deque<std::function<void(bool)>> invalidations_;
 
     // Collects the commands of the current loop turn.
     std::vector<Command> commands_;

@@ -247,7 +247,7 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
 
 bool LocalEngine::reads_archive(const Command& command) const {
     const auto* const claim = std::get_if<ClaimCommand>(&command.what);
-    if (!archive_ || claim == nullptr || claim->request.person || !archive_->may_have(claim->request))
+    if (!archive_ || claim == nullptr || claim->request.end_user || !archive_->may_have(claim->request))
         return false;
     const KeyState* const own = rounds_->table().find(claim->request.key);
     return own == nullptr || own->rejected;

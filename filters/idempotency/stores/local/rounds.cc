@@ -88,9 +88,9 @@ void LocalRounds::apply(Command command) {
     std::visit(Overloaded{[&](ClaimCommand& claim) { apply_claim(ticket, std::move(claim), std::nullopt); },
                           [&](CancelCommand&) { cancel_request(ticket); },
                           [&](SettleCommand& report) { apply_settle(ticket, std::move(report)); },
-                          [&](OvertakeCommand& overtaking) {
-                              overtake(overtaking.person, std::nullopt);
-                              replies_.push_back({.ticket = ticket, .what = OvertakenReply{}});
+                          [&](InvalidateCommand& invalidating) {
+                              invalidate(invalidating.end_user, std::nullopt);
+                              replies_.push_back({.ticket = ticket, .what = InvalidatedReply{}});
                           },
                           [&](ClientGone&) { client_gone(ticket.client); }},
                command.what);
@@ -116,8 +116,8 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     ClaimRequestEffects effects = table_.claim(claim_request, command.policy);
     // With content-based deduplication, a new request stops the replays of its sender's other keys. This
     // happens when it first arrives, and again when it claims its key after a wait.
-    if (claim_request.request.person && (!parked_since || effects.persist))
-        overtake(*claim_request.request.person, claim_request.request.key);
+    if (claim_request.request.end_user && (!parked_since || effects.persist))
+        invalidate(*claim_request.request.end_user, claim_request.request.key);
 
     // StoreFull means that memory is full only if the archiver was not the one to reject the claim.
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(claim_request.request);
@@ -143,7 +143,7 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
 
 std::optional<ClaimResult> LocalRounds::archived_result(const ClaimRequest& claim_request,
                                                         const IdempotencyPolicy& policy) {
-    if (!ask_archive_ || claim_request.request.person) return std::nullopt;
+    if (!ask_archive_ || claim_request.request.end_user) return std::nullopt;
     const KeyState* const own = table_.find(claim_request.request.key);
     if (own != nullptr && !would_forward(*own, claim_request, policy)) return std::nullopt;
     return ask_archive_(claim_request, policy, own != nullptr && !own->expired(claim_request.now));
@@ -157,8 +157,8 @@ void LocalRounds::cancel_request(Ticket ticket) {
     reply(ticket, parked.since, Conflict{ConflictReason::kInFlight});
 }
 
-void LocalRounds::overtake(const Digest& person, const std::optional<Digest>& spared) {
-    for (const ReleasedRecord& record : table_.overtake(person, spared))
+void LocalRounds::invalidate(const Digest& end_user, const std::optional<Digest>& spared) {
+    for (const ReleasedRecord& record : table_.invalidate(end_user, spared))
         write(record, record.generation);
 }
 

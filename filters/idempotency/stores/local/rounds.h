@@ -10,7 +10,7 @@
 // No effect is visible before take_replies(). So a duplicate never sees a response before it is durable.
 //
 // Invariants
-//   * Each ClaimCommand, SettleCommand and OvertakeCommand gets exactly one reply, unless its client has
+//   * Each ClaimCommand, SettleCommand and InvalidateCommand gets exactly one reply, unless its client has
 //     gone. The reply is never Wait.
 //   * If a round's write fails, none of its claims gets Forward.
 //   * Requests that wait for a failed claim get StoreFailed too; immediate retries would fail one by one.
@@ -69,15 +69,15 @@ struct SettleCommand {
 
 // Carries StoreClient::overtake(), which ends the replays for one sender under content-based deduplication.
 // The replies to these commands keep their order, so the ticket needs no slot.
-struct OvertakeCommand {
-    Digest person;
+struct InvalidateCommand {
+    Digest end_user;
 };
 
 // Drops all parked requests of this client. There is no reply.
 struct ClientGone {};
 struct Command {
     Ticket ticket;
-    std::variant<ClaimCommand, CancelCommand, SettleCommand, OvertakeCommand, ClientGone> what;
+    std::variant<ClaimCommand, CancelCommand, SettleCommand, InvalidateCommand, ClientGone> what;
 };
 
 // Holds the arguments of Claimant::on_settled().
@@ -86,11 +86,11 @@ struct SettledReply {
     bool durable = true;
 };
 
-struct OvertakenReply {};
+struct InvalidatedReply {};
 struct Reply {
     Ticket ticket;
     Duration parked{};  // time spent parked
-    std::variant<ClaimResult, SettledReply, OvertakenReply> what;
+    std::variant<ClaimResult, SettledReply, InvalidatedReply> what;
     bool waited = false;  // it was parked
 };
 
@@ -256,7 +256,7 @@ class LocalRounds {
 
     void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);
-    void overtake(const Digest& person, const std::optional<Digest>& spared);
+    void invalidate(const Digest& end_user, const std::optional<Digest>& spared);
     void client_gone(std::uint32_t client);
     OwnerEffects settle(SettleCommand& command);
 

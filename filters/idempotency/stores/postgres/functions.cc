@@ -145,7 +145,7 @@ Statement call_claim(const Claim& claim) {
     // fails, and so does its transaction. If that transaction commits, it flushes the claim too.
     const bool fenced = claim.policy.on_lost_owner == OnLostOwner::kFence;
     Statement statement = fenced ? Statement(kClaimFencedSql, Flush::kNo)
-                                 : Statement(request.person ? kClaimContentSql : kClaimSql, Flush::kYes);
+                                 : Statement(request.end_user ? kClaimContentSql : kClaimSql, Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
@@ -153,7 +153,7 @@ Statement call_claim(const Claim& claim) {
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
     if (fenced) statement.bytes(request.exclusive_template);
-    if (request.person) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
+    if (request.end_user) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
     return statement;
 }
 
@@ -226,7 +226,7 @@ Statement call_settle(const Settlement& settlement) {
                                      : std::max(policy.window, policy.attempt) - settlement.age;
     // With content-based deduplication, on_unknown is NULL, which keeps the server from restoring a lost
     // claim.
-    statement.optional_bytes(request.person ? std::nullopt
+    statement.optional_bytes(request.end_user ? std::nullopt
                                             : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(window_left).about(request.label.key);
     return statement;
@@ -255,11 +255,11 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
 
 // This needs no flush. A server crash also disconnects the sidecars, which then stop replaying any user's
 // older keys (shared/client.h).
-Statement call_overtake(const Digest& person) {
-    return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(person.hex()).about(person.hex());
+Statement call_invalidate(const Digest& end_user) {
+    return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(end_user.hex()).about(end_user.hex());
 }
 
-bool read_overtake(const Rows& rows) {
+bool read_invalidate(const Rows& rows) {
     return rows[0].boolean(0);
 }
 

@@ -30,8 +30,8 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before);
 
 // Records a write of `person`, a sender under content-based deduplication; see StoreClient::overtake(). The
 // reader returns false if the person's row was locked, and the call must be repeated.
-Statement call_overtake(const Digest& person);
-bool read_overtake(const Rows& rows);
+Statement call_invalidate(const Digest& end_user);
+bool read_invalidate(const Rows& rows);
 
 // The main thread uses the following functions. All readers return a Result so that one caller fits them all,
 // but only read_resolve() can fail.

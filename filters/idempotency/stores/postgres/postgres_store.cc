@@ -58,13 +58,13 @@ class PostgresBackend final : public Backend {
         return run(call_settle(settlement), std::move(done),
                    [released_before](const Rows& rows) { return read_settle(rows, released_before); });
     }
-    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override {
+    bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) override {
         if (!up_) return false;
         const auto on_reply = [done = std::move(done)](const Reply& reply) {
             const auto* const rows = std::get_if<Rows>(&reply);
-            done(rows != nullptr && read_overtake(*rows));
+            done(rows != nullptr && read_invalidate(*rows));
         };
-        pool_.submit(call_overtake(person), mailbox_.wrap<Reply>(on_reply));
+        pool_.submit(call_invalidate(end_user), mailbox_.wrap<Reply>(on_reply));
         return true;
     }
 

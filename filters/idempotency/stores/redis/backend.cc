@@ -136,9 +136,9 @@ bool RedisBackend::settle(const Settlement& settlement, std::function<void(Settl
                           std::move(done));
 }
 
-bool RedisBackend::overtake(const Digest& person, std::function<void(bool recorded)> done) {
+bool RedisBackend::invalidate(const Digest& end_user, std::function<void(bool recorded)> done) {
     if (!up_) return false;
-    RedisRequest request = key_request({"DEL", router_.names().person(person)});
+    RedisRequest request = key_request({"DEL", router_.names().end_user(end_user)});
     request.needs_replicas = true;
     return router_.send(std::move(request), [done = std::move(done)](const RedisAnswer& answer) {
         done(answer.reply != nullptr);

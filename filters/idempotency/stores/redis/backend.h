@@ -40,7 +40,7 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     bool renew(const Claim& claim, Generation generation, Duration age,
                std::function<void(RenewReply)> done) override;
     bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) override;
-    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
+    bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) override;
 
     // Returns RedisRouter::writes(), with which tests check that commands are batched.
     std::uint64_t writes() const { return router_.writes(); }

@@ -132,8 +132,8 @@ std::string RedisNames::operation(std::size_t tag, const Digest& operation) cons
     return redis_entry::name(prefix, tag, "o:", operation.hex());
 }
 
-std::string RedisNames::person(const Digest& person) const {
-    const std::string client_key = person.hex();
+std::string RedisNames::end_user(const Digest& end_user) const {
+    const std::string client_key = end_user.hex();
     return redis_entry::name(prefix, redis_tag(client_key), "p:", client_key);
 }
 

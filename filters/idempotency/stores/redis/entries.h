@@ -59,7 +59,7 @@ struct RedisNames {
 
     std::string key(const RedisKey& key) const;
     std::string operation(std::size_t tag, const Digest& operation) const;
-    std::string person(const Digest& person) const;
+    std::string end_user(const Digest& end_user) const;
     std::string void_claim(std::size_t tag, OwnerToken token) const;
     std::string open_set(std::size_t tag) const;
 

@@ -57,7 +57,7 @@ RedisTransaction::RedisTransaction(const RedisNames& names, Input input)
 // ---- Requests and replies ---------------------------------------------------------------------------------
 
 RedisRequest RedisTransaction::begin() {
-    if (person() && std::holds_alternative<Claiming>(input_.intent)) return claim_content();
+    if (end_user() && std::holds_alternative<Claiming>(input_.intent)) return claim_content();
 
     const std::string id = claim_reference();
     key_ = claimed_key();
@@ -104,7 +104,7 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
 }
 
 std::string RedisTransaction::name_of(Role role) const {
-    if (role == kOperation && person()) return names_.person(*person());
+    if (role == kOperation && end_user()) return names_.end_user(*end_user());
     if (role == kOperation) return names_.operation(tag_, operation());
     if (role == kVoid) return names_.void_claim(tag_, input_.claim.token);
     return names_.key({.tag = tag_, .id = role == kKey ? input_.claim.request.key : *holder_id_});
@@ -165,7 +165,7 @@ RedisRequest RedisTransaction::swap(Outcome outcome) {
     // on the key's own entry.
     Role last = holder_id_ ? kHolder : kVoid;
     if (key_.phase == KeyPhase::kDone && expiry_ && entries_[kVoid].value.empty()) last = kKey;
-    if (person()) last = entries_[kOperation].action == "compare" ? kKey : kOperation;
+    if (end_user()) last = entries_[kOperation].action == "compare" ? kKey : kOperation;
 
     const std::string open_set = names_.open_set(tag_);
     std::array<std::string, kRoles> names;
@@ -196,13 +196,13 @@ RedisTransaction::Step RedisTransaction::decide() {
 RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
     const ClaimRequest claim_request{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
-    if (person()) {
+    if (end_user()) {
         // The `person` entry names the claim of that user's latest write.
-        key_.overtaken = entries_[kOperation].found != std::to_string(key_.owner.token.value);
+        key_.invalidated = entries_[kOperation].found != std::to_string(key_.owner.token.value);
         if (key_is_absent() || is_stale(key_, claim_request, policy)) return claim_content();
         // The user has sent A, then B, and now A again while the first A is in flight. This request waits,
         // but it also overtakes B, so that B is no longer replayed.
-        if (key_.overtaken && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
+        if (key_.invalidated && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
             entries_[kOperation].action = "delete";
             return swap(ClaimReply(InFlight{.lease_left = key_.lease_end - kRedisNow, .key = request.key}));
         }
@@ -290,7 +290,7 @@ Owner RedisTransaction::owner() const {
 
 // A token's decimal text is shorter than a key's id, so named_holder() never mistakes the token for a key.
 std::string RedisTransaction::claim_reference() const {
-    if (person()) return std::to_string(input_.claim.token.value);
+    if (end_user()) return std::to_string(input_.claim.token.value);
     return std::string(input_.claim.request.key.raw());
 }
 
@@ -309,7 +309,7 @@ bool RedisTransaction::operation_is_held() const {
 void RedisTransaction::restore(Instant KeyState::* limit) {
     // If Redis loses the claim of a correction, the rejection that this claim has replaced comes back.
     const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner());
-    if (!is_free || person()) return;
+    if (!is_free || end_user()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;
 
@@ -334,7 +334,7 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
         // A `person` entry is rewritten so that it expires with its key. An `operation` entry is written only
         // for a new or restored claim.
         const bool writes_operation =
-            person() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
+            end_user() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
         if (writes_operation) write(kOperation, id, key_.window_end);
     }
 

@@ -107,7 +107,7 @@ class RedisTransaction {
 
     Owner owner() const;
     const Digest& operation() const { return input_.claim.request.operation; }
-    const std::optional<Digest>& person() const { return input_.claim.request.person; }
+    const std::optional<Digest>& end_user() const { return input_.claim.request.end_user; }
 
     // Returns the value by which the entry kOperation names this claim.
     std::string claim_reference() const;

@@ -166,7 +166,7 @@ class Backend {
 
     // Records that `person`, a sender under content-based deduplication, sent a write that claims no key; see
     // StoreClient::overtake().
-    virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
+    virtual bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) = 0;
 };
 
 // Creates the backend of one client. The listener outlives the backend.

@@ -12,7 +12,7 @@ using namespace std::chrono_literals;
 namespace {
 // A full server does not say when it will have space again.
 constexpr Duration kFullRetryAfter = 1s;
-constexpr Duration kOvertakeResendDelay = 100ms;
+constexpr Duration kInvalidationResendDelay = 100ms;
 }  // namespace
 
 SharedClient::SharedClient(uv::Loop& loop, const config::StoreSettings& settings,
@@ -101,7 +101,7 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
 
     if (metrics_.seconds != nullptr) metrics_.seconds->observe(loop_.now() - command.sent);
     const auto* const found = std::get_if<InFlight>(&reply);
-    if (found != nullptr && !found->only_locked && pending->request.person)
+    if (found != nullptr && !found->only_locked && pending->request.end_user)
         pending->request.saw_in_flight = true;
 
     if (std::holds_alternative<Claimed>(reply)) {
@@ -110,7 +110,7 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
         duplicates_->on_poll_reply(pending, reply);
     } else if (found != nullptr) {
         on_in_flight(pending, *found);
-    } else if (pending->request.person && command.disconnections != disconnections_) {
+    } else if (pending->request.end_user && command.disconnections != disconnections_) {
         // The command may have waited for a new connection, with a stale_after from before the loss.
         if (!send(pending, /*is_poll=*/false)) deliver(*pending, StoreFailed{});
     } else {
@@ -198,49 +198,49 @@ void SharedClient::settle(Claimant& claimant, const Digest&, const Owner& owner,
 
 // ---- A user's other writes --------------------------------------------------------------------------------
 
-bool SharedClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
+bool SharedClient::invalidate(const Digest& end_user, std::function<void(bool recorded)> done) {
     if (backend_ == nullptr) return false;
-    const bool sent = backend_->overtake(person, [this, person, done = std::move(done)](bool recorded) {
-        if (!recorded) keep_failed_overtake(person);
+    const bool sent = backend_->invalidate(end_user, [this, end_user, done = std::move(done)](bool recorded) {
+        if (!recorded) keep_failed_invalidation(end_user);
         done(recorded);
     });
-    if (!sent) keep_failed_overtake(person);
+    if (!sent) keep_failed_invalidation(end_user);
     return sent;
 }
 
-void SharedClient::keep_failed_overtake(const Digest& person) {
-    if (failed_overtakes_.size() >= kFailedOvertakesMax) failed_overtakes_.pop_front();
-    failed_overtakes_.push_back(person);
-    if (!resends_overtakes_) resend_overtakes_later();
+void SharedClient::keep_failed_invalidation(const Digest& end_user) {
+    if (failed_invalidations_.size() >= kFailedInvalidationsMax) failed_invalidations_.pop_front();
+    failed_invalidations_.push_back(end_user);
+    if (!resends_invalidations_) resend_invalidations_later();
 }
 
-void SharedClient::resend_overtakes_later() {
-    resends_overtakes_ = true;
-    loop_.after(kOvertakeResendDelay, posted_.wrap([this] { resend_overtakes(); }));
+void SharedClient::resend_invalidations_later() {
+    resends_invalidations_ = true;
+    loop_.after(kInvalidationResendDelay, posted_.wrap([this] { resend_invalidations(); }));
 }
 
 // Sends one command at a time. The newest write goes first, because its user is the most likely to have an
 // unexpired key.
-void SharedClient::resend_overtakes() {
-    resends_overtakes_ = !failed_overtakes_.empty();
-    if (!resends_overtakes_) return;
+void SharedClient::resend_invalidations() {
+    resends_invalidations_ = !failed_invalidations_.empty();
+    if (!resends_invalidations_) return;
     if (!backend_->ready()) {
-        resend_overtakes_later();
+        resend_invalidations_later();
         return;
     }
 
-    const Digest person = failed_overtakes_.back();
-    failed_overtakes_.pop_back();
-    const auto on_result = [this, person](bool recorded) {
+    const Digest end_user = failed_invalidations_.back();
+    failed_invalidations_.pop_back();
+    const auto on_result = [this, end_user](bool recorded) {
         if (recorded) {
-            resend_overtakes();
+            resend_invalidations();
             return;
         }
         // Move this user to the end of the line, so that a shard that is down does not hold up the others.
-        if (failed_overtakes_.size() < kFailedOvertakesMax) failed_overtakes_.push_front(person);
-        resend_overtakes_later();
+        if (failed_invalidations_.size() < kFailedInvalidationsMax) failed_invalidations_.push_front(end_user);
+        resend_invalidations_later();
     };
-    if (!backend_->overtake(person, on_result)) on_result(false);
+    if (!backend_->invalidate(end_user, on_result)) on_result(false);
 }
 
 }  // namespace outrider::idempotency

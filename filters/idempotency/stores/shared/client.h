@@ -42,7 +42,7 @@ class SharedClient final : public StoreClient,
                            private WaitingDuplicates::Listener {
   public:
     // Above this number, the oldest failed overtake() is dropped.
-    static constexpr std::size_t kFailedOvertakesMax = 16'384;
+    static constexpr std::size_t kFailedInvalidationsMax = 16'384;
 
     // The client reads name, max_waiting and operation_timeout from `settings`, and keeps no reference. It
     // calls `make_backend` once, and holds `counts` until the backend is gone.
@@ -54,7 +54,7 @@ class SharedClient final : public StoreClient,
                 Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
-    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
+    bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) override;
     void close() override;
 
     // Returns true while the backend is connected, and false after close().
@@ -81,9 +81,9 @@ class SharedClient final : public StoreClient,
     void on_claimed(Command& command, const ClaimReply& reply);
     void on_in_flight(const PendingClaimRef& pending, const InFlight& found);
     void on_claim_failed(const Command& command, const ClaimResult& result);
-    void keep_failed_overtake(const Digest& person);
-    void resend_overtakes();
-    void resend_overtakes_later();
+    void keep_failed_invalidation(const Digest& end_user);
+    void resend_invalidations();
+    void resend_invalidations_later();
 
     // Runs `task` after the current call has returned, unless the client is closed first.
     void run_later(std::function<void()> task) { loop_.post(posted_.wrap(std::move(task))); }
@@ -103,10 +103,10 @@ class SharedClient final : public StoreClient,
     bool connected_ = false;
     std::optional<Instant> disconnected_at_;
     std::uint64_t disconnections_ = 0;
-    std::deque<Digest> failed_overtakes_;  // the newest is last
+    std::deque<Digest> failed_invalidations_;  // the newest is last
 
     // True while a resend is scheduled or outstanding.
-    bool resends_overtakes_ = false;
+    bool resends_invalidations_ = false;
 
     CallbackScope posted_;
     std::unordered_map<const PendingClaim*, PendingClaimRef> pending_;  // awaiting a result

@@ -115,7 +115,7 @@ void WaitingDuplicates::remove(PendingClaim& pending) {
 }
 
 void WaitingDuplicates::on_poll_due(WaitQueue& queue) {
-    if (!queue.last_poll_failed || !queue.waiters.front()->request.person) {
+    if (!queue.last_poll_failed || !queue.waiters.front()->request.end_user) {
         poll_key(queue);
         return;
     }

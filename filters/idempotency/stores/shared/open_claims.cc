@@ -268,7 +268,7 @@ void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_w
     const Instant reported = entry.reported;
     // The user is about to get the response, so a later identical request may be a new write. A response that
     // was recorded late could be replayed to that request, so release the key instead.
-    if (entry.claim.request.person) entry.report = Released{};
+    if (entry.claim.request.end_user) entry.report = Released{};
     const bool kept = enter_backlog(entry, kBacklogMax);
     const Settled intended = intended_result(*entry.report);
     if (!kept) erase(entry);

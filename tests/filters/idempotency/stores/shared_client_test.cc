@@ -31,14 +31,14 @@ struct ScriptedBackend final : Backend {
         if (up) reports.push_back({of.claim.token, of.generation, of.report, of.again, std::move(done)});
         return up;
     }
-    bool overtake(const Digest&, std::function<void(bool)> done) override {
-        if (up) overtakes.push_back(std::move(done));
+    bool invalidate(const Digest&, std::function<void(bool)> done) override {
+        if (up) invalidates.push_back(std::move(done));
         return up;
     }
 
     bool up = true;
     Claim last_claim;
-    std::deque<std::function<void(bool)>> overtakes;
+    std::deque<std::function<void(bool)>> invalidates;
     OwnerToken last_token;
     std::deque<std::function<void(ClaimReply)>> claims;
     std::deque<std::function<void(RenewReply)>> renewals;
@@ -96,9 +96,9 @@ class SharedClientTest : public ::testing::Test {
 
 using SharedClientRealTime = SharedClientTest;
 
-KeyedRequest request_of_person() {
+KeyedRequest request_of_end_user() {
     KeyedRequest request = request_of("k");
-    request.person = digest("alice");
+    request.end_user = digest("alice");
     return request;
 }
 
@@ -106,24 +106,24 @@ TEST_F(SharedClientRealTime, ResendsTheNewestFailedSupersedeWrites) {
     open();
     backend->up = false;
     run.in_event([&] {
-        for (std::size_t i = 0; i <= SharedClient::kFailedOvertakesMax; ++i)
-            EXPECT_FALSE(client->overtake(digest("alice"), [](bool) {}));
+        for (std::size_t i = 0; i <= SharedClient::kFailedInvalidationsMax; ++i)
+            EXPECT_FALSE(client->invalidate(digest("alice"), [](bool) {}));
     });
     reconnect();
-    reply(next(backend->overtakes), false);
-    ASSERT_TRUE(run.until([&] { return !backend->overtakes.empty(); }));
+    reply(next(backend->invalidates), false);
+    ASSERT_TRUE(run.until([&] { return !backend->invalidates.empty(); }));
     std::size_t sent = 0;
     run.in_event([&] {
-        for (; sent < backend->overtakes.size(); ++sent)
-            backend->overtakes[sent](true);
+        for (; sent < backend->invalidates.size(); ++sent)
+            backend->invalidates[sent](true);
     });
-    EXPECT_EQ(sent, SharedClient::kFailedOvertakesMax);
+    EXPECT_EQ(sent, SharedClient::kFailedInvalidationsMax);
 }
 
 TEST_F(SharedClientRealTime, ADuplicateStopsWaitingWhenTheStoreFails) {
     open();
     TestCall call;
-    run.in_event([&] { client->claim(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_end_user(), {.wait_timeout = 1h}, run.loop().now()); });
     reply(next(backend->claims), InFlight{.key = digest("k")});
     backend->up = false;
     EXPECT_TRUE(run.until([&] { return call.as<StoreFailed>() != nullptr; }));
@@ -132,7 +132,7 @@ TEST_F(SharedClientRealTime, ADuplicateStopsWaitingWhenTheStoreFails) {
 TEST_F(SharedClientRealTime, LockDoesNotMakeARequestADuplicate) {
     open();
     TestCall call;
-    run.in_event([&] { client->claim(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_end_user(), {.wait_timeout = 1h}, run.loop().now()); });
     reply(next(backend->claims), InFlight{.key = digest("k"), .only_locked = true});
     const auto poll = next(backend->claims);
     EXPECT_FALSE(backend->last_claim.request.saw_in_flight);
@@ -144,7 +144,7 @@ TEST_F(SharedClientRealTime, LockDoesNotMakeARequestADuplicate) {
 TEST_F(SharedClientRealTime, AUsersClaimThatWaitedForANewConnectionIsRepeated) {
     open();
     TestCall call;
-    run.in_event([&] { client->claim(call, request_of_person(), {}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_end_user(), {}, run.loop().now()); });
     EXPECT_EQ(backend->last_claim.policy.stale_after, Duration::max());
     run.in_event([&] { listener->on_connection_lost(); });
     reply(next(backend->claims), DoneWithoutResponse{.status = 200});
@@ -157,7 +157,7 @@ TEST_F(SharedClientRealTime, AUsersClaimThatWaitedForANewConnectionIsRepeated) {
 TEST_F(SharedClientRealTime, UserResponseIsNotRecordedAfterItsDelivery) {
     open();
     TestCall call;
-    run.in_event([&] { client->claim(call, request_of_person(), {.lease = 1h}, run.loop().now()); });
+    run.in_event([&] { client->claim(call, request_of_end_user(), {.lease = 1h}, run.loop().now()); });
     reply(next(backend->claims), Claimed{.generation = {1}});
     settle(call, Completed{{.status = 200, .response = nullptr}});
     reply(next(backend->reports).done, CommandFailed{.in_doubt = false});

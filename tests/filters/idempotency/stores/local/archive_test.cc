@@ -99,7 +99,7 @@ TEST_F(LocalArchive, FloodOfUsersEvictsNoClientKey) {
     std::size_t passed = 0;
     for (std::uint64_t key = 1000; key < 1300; ++key) {
         const Reply reply =
-            ask({.key = digest(key), .fingerprint = {}, .operation = {}, .person = digest(key)});
+            ask({.key = digest(key), .fingerprint = {}, .operation = {}, .end_user = digest(key)});
         const auto* const forward = result_in<Forward>(reply);
         passed += result_in<StoreFull>(reply) != nullptr;
         if (forward == nullptr) continue;
@@ -113,13 +113,13 @@ TEST_F(LocalArchive, FloodOfUsersEvictsNoClientKey) {
 }
 
 TEST_F(LocalArchive, UserKeyCanBeSupersededAfterPacksAndRestarts) {
-    const KeyedRequest order{.key = digest(9000), .fingerprint = {}, .operation = {}, .person = digest(9001)};
-    const Command other_write{.ticket = {}, .what = OvertakeCommand{.person = *order.person}};
-    const auto executes = [&](bool overtaken_in_flight) {
+    const KeyedRequest order{.key = digest(9000), .fingerprint = {}, .operation = {}, .end_user = digest(9001)};
+    const Command other_write{.ticket = {}, .what = InvalidateCommand{.end_user = *order.end_user}};
+    const auto executes = [&](bool invalidated_in_flight) {
         const Reply reply = ask(order);
         const auto* const forward = result_in<Forward>(reply);
         if (forward == nullptr) return false;
-        if (overtaken_in_flight) store_.one(other_write);
+        if (invalidated_in_flight) store_.one(other_write);
         store_.tell(9000, forward->owner, Completed{{.status = 200, .response = response("ordered")}});
         return true;
     };

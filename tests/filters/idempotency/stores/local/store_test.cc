@@ -145,7 +145,7 @@ TEST_F(LocalStoreTest, AKeyIsForwardedRecordedAndReplayedAlsoAfterARestart) {
     EXPECT_GT(now.disk_bytes, 0u);
 }
 
-TEST_F(LocalStoreTest, ANewKeyOvertakesRetriesThatReadTheDisk) {
+TEST_F(LocalStoreTest, ANewKeyInvalidatesRetriesThatReadTheDisk) {
     settings_.max_memory = {1 << 20};
     settings_.sync = config::SyncMode::kNone;
     ASSERT_EQ(open(), "");

@@ -176,7 +176,7 @@ TEST(RedisFailures, TheOutcomeOfALostClaimIsStoredIfItsKeyIsFree) {
     EXPECT_NE(worker.asked(unknown, "cut").as<OutcomeUnknown>(), nullptr);
 }
 
-TEST(RedisFailures, ARetryDoesNotOvertakeTheReportThatRestoresItsKey) {
+TEST(RedisFailures, ARetryDoesNotInvalidateTheReportThatRestoresItsKey) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first, retry;

@@ -1,4 +1,4 @@
-#include "proxy/layers/overtake_layer.h"
+#include "proxy/layers/user_write_layer.h"
 
 #include <algorithm>
 #include <vector>
@@ -12,36 +12,36 @@
 namespace outrider::proxy {
 namespace {
 
-struct PersonInStore {
-    idempotency::Digest person;
+struct EndUserInStore {
+    idempotency::Digest end_user;
     const RouteEntry* route = nullptr;  // the route with the store
     bool recorded = false;
 };
 
 // Returns true if the route's store learns of this write anyway, either from this request's own claim or from
 // the leader that receives the request.
-bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& person) {
+bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& end_user) {
     if (request.route->forwards) return route.idempotency->store_is_shared;
     const filters::IdempotencyKey* const key = request.context.key;
-    return key != nullptr && key->from_content && key->person == person &&
+    return key != nullptr && key->from_content && key->end_user == end_user &&
            request.route->idempotency->store == route.idempotency->store;
 }
 
 // Delays a write until all stores have replied, or until the deadline.
-class OvertakingRequest final : public Relay {
+class UserWriteRequest final : public Relay {
   public:
-    OvertakingRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,
-                      std::vector<PersonInStore> people)
+    UserWriteRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,
+                      std::vector<EndUserInStore> people)
         : Relay(request, sink), next_(next), people_(std::move(people)) {}
 
     void start() override {
-        for (PersonInStore& entry : people_) {
+        for (EndUserInStore& entry : people_) {
             const auto on_reply = replies_.wrap([this, &entry](bool recorded) {
                 entry.recorded = recorded;
                 --outstanding_;
                 if (outstanding_ == 0) send();
             });
-            if (request_->configuration->routes[entry.route->index].store->overtake(entry.person, on_reply))
+            if (request_->configuration->routes[entry.route->index].store->invalidate(entry.end_user, on_reply))
                 ++outstanding_;
         }
 
@@ -52,7 +52,7 @@ class OvertakingRequest final : public Relay {
 
         request_->waits_for = WaitsFor::kStore;
         const Duration time_left = request_->time_left(loop().now()).value_or(Duration::max());
-        loop().schedule(reply_deadline_, std::clamp(time_left / 10, Duration(0), OvertakeLayer::kWaitMax));
+        loop().schedule(reply_deadline_, std::clamp(time_left / 10, Duration(0), UserWriteLayer::kWaitMax));
     }
 
   private:
@@ -63,33 +63,33 @@ class OvertakingRequest final : public Relay {
 
     void send() {
         stop_waiting();
-        for (const PersonInStore& entry : people_) {
+        for (const EndUserInStore& entry : people_) {
             if (!entry.recorded)
-                entry.route->idempotency->store->missed_writes.add(entry.person, loop().now());
+                entry.route->idempotency->store->missed_writes.add(entry.end_user, loop().now());
         }
         start_inner(next_);
     }
 
     Layer& next_;
-    std::vector<PersonInStore> people_;
+    std::vector<EndUserInStore> people_;
     std::size_t outstanding_ = 0;
     CallbackScope replies_;
-    MemberTimer<&OvertakingRequest::send> reply_deadline_{*this};
+    MemberTimer<&UserWriteRequest::send> reply_deadline_{*this};
 };
 
 }  // namespace
 
-ResponseHandle OvertakeLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+ResponseHandle UserWriteLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
     if (http::is_safe(request->head().method)) return next_->handle(request, sink);
-    std::vector<PersonInStore> people;
+    std::vector<EndUserInStore> people;
     for (const std::size_t index : request->listener->content_routes) {
         const RouteEntry& route = request->listener->routes[index];
-        const auto person = filters::person_digest(request->context, *route.settings->idempotency);
-        if (person && !store_learns_anyway(*request, route, *person))
-            people.push_back({.person = *person, .route = &route});
+        const auto end_user = filters::end_user_digest(request->context, *route.settings->idempotency);
+        if (end_user && !store_learns_anyway(*request, route, *end_user))
+            people.push_back({.end_user = *end_user, .route = &route});
     }
     if (people.empty()) return next_->handle(request, sink);
-    return ResponseHandle(new OvertakingRequest(*next_, request, sink, std::move(people)));
+    return ResponseHandle(new UserWriteRequest(*next_, request, sink, std::move(people)));
 }
 
 }  // namespace outrider::proxy

@@ -22,13 +22,13 @@
 
 namespace outrider::proxy {
 
-class OvertakeLayer final : public Layer {
+class UserWriteLayer final : public Layer {
   public:
     // A write must not be delayed by more than 100 ms. This value leaves a margin for a timer that fires
     // late.
     static constexpr Duration kWaitMax = std::chrono::milliseconds(80);
 
-    explicit OvertakeLayer(Ref<Layer> next) : next_(std::move(next)) {}
+    explicit UserWriteLayer(Ref<Layer> next) : next_(std::move(next)) {}
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
