@@ -193,8 +193,8 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
         failed(text.error().message);
         return 2;
     }
-    if (options.fence.all)
-        std::fprintf(stderr, "outrider: warning: %s: --exactly-once /pay\n", config::kFenceAllWarning);
+    if (options.exactly_once.all)
+        std::fprintf(stderr, "outrider: warning: %s: --exactly-once /pay\n", config::kExactlyOnceAllWarning);
     if (!print_only) warn_of_new_relative_store(options, directory);
     if (!print_only && options.command.empty()) {
         init_log();

@@ -236,11 +236,11 @@ class CommandLine {
     cli::DemoOptions demo_options_;
 };
 
-CLI::Option* add_fence(CLI::App& command, outrider::config::FenceOption& fence) {
-    const auto read = [&fence](const CLI::results_t& words) {
-        const auto parsed = outrider::config::parse_fence_option(words);
+CLI::Option* add_exactly_once(CLI::App& command, outrider::config::ExactlyOnceOption& exactly_once) {
+    const auto read = [&exactly_once](const CLI::results_t& words) {
+        const auto parsed = outrider::config::parse_exactly_once_option(words);
         if (!parsed) throw CLI::ValidationError("--exactly-once", parsed.error().message);
-        fence = *parsed;
+        exactly_once = *parsed;
         return true;
     };
     // If CLI11 required a value, it would take the next option for it. This way, it passes an empty value.
@@ -279,7 +279,7 @@ void CommandLine::add_run() {
                     "How long idempotency keys are kept, such as 7d (default 24h)")
         ->needs(keys)
         ->check(check_not_empty);
-    auto* fence = add_fence(*run, shorthand_.fence);
+    auto* exactly_once = add_exactly_once(*run, shorthand_.exactly_once);
     run->add_option("--service", shorthand_.service,
                     "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
@@ -300,7 +300,7 @@ void CommandLine::add_run() {
         ->needs(to);
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
-        if (!file->empty() && !fence->empty()) {
+        if (!file->empty() && !exactly_once->empty()) {
             throw CLI::ValidationError(
                 "--exactly-once requires --to; in a file, give the path a route with "
                 "idempotency = { store = \"NAME\", on_unknown = \"exactly-once\" }");
@@ -358,7 +358,7 @@ void CommandLine::add_inject() {
         ->add_flag("--no-keys", inject_options_.no_keys,
                    "Disable idempotency keys; retries are executed again")
         ->excludes(keys_secret);
-    add_fence(*inject, inject_options_.fence)->excludes("--no-keys");
+    add_exactly_once(*inject, inject_options_.exactly_once)->excludes("--no-keys");
     inject
         ->add_option("--service", inject_options_.service,
                      "The Service to which the idempotency keys belong, if the input has none or several")

@@ -207,7 +207,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     std::string text = "[[listener]]\nname   = \"inbound\"\n";
     text += "listen = " + string_literal(to_string(*listen)) + "\n";
     if (options.behind_proxy) text += "pass_forwarded = true\n";
-    text += fenced_routes(options.fence, "observe_duplicates = true\n", *key_settings);
+    text += exactly_once_routes(options.exactly_once, "observe_duplicates = true\n", *key_settings);
     text += "\n[[route]]\nname     = \"app\"";
     text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) {
@@ -215,7 +215,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         for (const std::string& setting : *key_settings)
             text += setting + "\n";
     }
-    if (options.fence.all) text += "on_unknown = \"exactly-once\"\n";
+    if (options.exactly_once.all) text += "on_unknown = \"exactly-once\"\n";
 
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
@@ -239,7 +239,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         text += "\n[store.keys]\n" + store->lines;
     }
 
-    if (options.fence.any() && !is_for_postgres(expand_environment(options.keys, env).text))
+    if (options.exactly_once.any() && !is_for_postgres(expand_environment(options.keys, env).text))
         return Error{"--exactly-once: --keys must be the URL of your service's own PostgreSQL database"};
 
     if (!options.service.empty()) {

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/result.h"
-#include "config/fence_option.h"
+#include "config/exactly_once_option.h"
 #include "config/load.h"
 
 namespace outrider::config {
@@ -34,7 +34,7 @@ struct Shorthand {
     bool behind_proxy = false;
     // This command starts the service. With a command, `listen` defaults to $PORT on all addresses.
     std::vector<std::string> command{};
-    FenceOption fence{};
+    ExactlyOnceOption exactly_once{};
     std::string key_header{};  // idempotency.header
     std::string key_window{};  // idempotency.ttl
 };

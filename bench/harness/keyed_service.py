@@ -72,7 +72,7 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
     port, keys = free_port(set()), max(10, int(session.arguments.seconds * KEYS_PER_SECOND))
     with contextlib.ExitStack() as stack:
         own = [Child(["env", f"PORT={port}", f"DATABASE_URL={database_url}", f"MIDDLEWARE={middleware}",
-                      f"NODE_PATH={NODE_MODULES}", "node", f"{BENCH}/peers/fence-shop.js"], None)]
+                      f"NODE_PATH={NODE_MODULES}", "node", f"{BENCH}/peers/exactly-once-shop.js"], None)]
         stack.callback(own[0].stop)
         wait_for_port(port, own[0])
         if store is not None:

@@ -235,13 +235,13 @@ Result<std::string> canonical_changes(std::string_view text, const std::string& 
 }
 
 SidecarFile with_changes(std::string_view file, std::string_view changes,
-                         const std::vector<std::string>& fenced_paths, const config::HostPort& application) {
+                         const std::vector<std::string>& exactly_once_paths, const config::HostPort& application) {
     config::Diagnostics none("");
     const config::Value written = config::parse_document(file, none);
     config::Value merged = written;
     file_changes::merge(merged, config::parse_document(changes, none));
     OptOuts opt_outs = inherit_protections(merged, written, application);
-    fence_paths(merged, opt_outs, fenced_paths, application);
+    protect_exactly_once_paths(merged, opt_outs, exactly_once_paths, application);
     return {.text = file_changes::document_text(merged), .opt_outs = std::move(opt_outs)};
 }
 

@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/result.h"
-#include "config/fence_option.h"
+#include "config/exactly_once_option.h"
 
 namespace outrider::cli {
 
@@ -44,7 +44,7 @@ struct InjectOptions {
     InputFile changes_source{};
     // Holds the text of --config-file, as canonical_changes() returns it.
     std::optional<std::string> changes{};
-    config::FenceOption fence{};
+    config::ExactlyOnceOption exactly_once{};
 };
 
 struct Injected {

@@ -74,16 +74,16 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
 // injecting a manifest from 0.9 again would silently remove its exactly-once routes.
 const char* exactly_once_annotation(const Workload& workload) {
     const Json& old_value = at(workload.annotations(), kDeprecatedExactlyOnceAnnotation);
-    if (old_value.is_null()) return kFenceAnnotation;
-    const Json& value = at(workload.annotations(), kFenceAnnotation);
+    if (old_value.is_null()) return kExactlyOnceAnnotation;
+    const Json& value = at(workload.annotations(), kExactlyOnceAnnotation);
     if (!value.is_null() && value != old_value)
         throw InjectRefusal{
             fmt::format("the pod annotations {0} and {1} differ; {0} is deprecated, so delete it",
-                        kDeprecatedExactlyOnceAnnotation, kFenceAnnotation)};
+                        kDeprecatedExactlyOnceAnnotation, kExactlyOnceAnnotation)};
     return kDeprecatedExactlyOnceAnnotation;
 }
 
-config::FenceOption annotated_fence(const Workload& workload) {
+config::ExactlyOnceOption annotated_exactly_once(const Workload& workload) {
     const char* const name = exactly_once_annotation(workload);
     const Json& annotation = at(workload.annotations(), name);
     if (annotation.is_null()) return {};
@@ -94,9 +94,9 @@ config::FenceOption annotated_fence(const Workload& workload) {
     if (!annotation.is_string() || words.empty())
         throw InjectRefusal{
             fmt::format(R"({} must be a list of paths such as "/pay /refund", or "false", in quotes)", name)};
-    const Result<config::FenceOption> fence = config::parse_fence_option(words);
-    if (!fence) throw InjectRefusal{fence.error().with_context(name).message};
-    return *fence;
+    const Result<config::ExactlyOnceOption> exactly_once = config::parse_exactly_once_option(words);
+    if (!exactly_once) throw InjectRefusal{exactly_once.error().with_context(name).message};
+    return *exactly_once;
 }
 
 InjectPlan earlier_options(const Workload& workload) {
@@ -107,7 +107,7 @@ InjectPlan earlier_options(const Workload& workload) {
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), kKeysVariable);
     plan.keys_secret = text_of(at(variable, "valueFrom", "secretKeyRef", "name"));
     plan.keys_key = text_of(at(variable, "valueFrom", "secretKeyRef", "key"));
-    plan.fence = annotated_fence(workload);
+    plan.exactly_once = annotated_exactly_once(workload);
     for (const auto& choice : config::kStandbys) {
         if (workload.annotation(kStandbyAnnotation) == choice.word) plan.standby = choice.value;
     }
@@ -167,22 +167,22 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
 
 // The annotation takes precedence, because a directory may also contain workloads whose handlers do not call
 // outrider.mark().
-void choose_fence(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
+void choose_exactly_once(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const char* const name = exactly_once_annotation(workload);
     const std::string annotation = workload.annotation(name);
     if (annotation.empty()) {
-        plan.fence = options.fence;
-    } else if (options.fence.any() && options.fence != plan.fence) {
+        plan.exactly_once = options.exactly_once;
+    } else if (options.exactly_once.any() && options.exactly_once != plan.exactly_once) {
         workload.warn(fmt::format(
             "the pod annotation `{}: \"{}\"` overrides --exactly-once; to choose other exactly-once "
             "paths, change that annotation",
             name, annotation));
     }
-    if (!plan.fence.any() || !plan.keys_secret.empty()) return;
+    if (!plan.exactly_once.any() || !plan.keys_secret.empty()) return;
     if (!plan.no_keys)
         throw InjectRefusal{
             "--exactly-once requires --keys-secret with the URL of your service's own PostgreSQL database"};
-    plan.fence = {};
+    plan.exactly_once = {};
 }
 
 void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
@@ -235,7 +235,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
             "--lease cannot change a custom config file; set `lease` in its [leadership] table"};
 
     choose_keys(workload, options, plan);
-    choose_fence(workload, options, plan);
+    choose_exactly_once(workload, options, plan);
     if (!options.config.empty()) {
         plan.own_file = true;
         plan.config_map = options.config;
@@ -253,7 +253,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
             throw InjectRefusal{"ConfigMap " + plan.config_map + " has no key sidecar.toml"};
     }
     return plan.standby != earlier.standby || plan.keys_secret.empty() != earlier.keys_secret.empty() ||
-           plan.fence != earlier.fence || plan.config_map != earlier.config_map ||
+           plan.exactly_once != earlier.exactly_once || plan.config_map != earlier.config_map ||
            plan.control != control_namespace(workload, {});
 }
 
@@ -341,22 +341,22 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
 }
 
 // Returns an --exactly-once path whose requests do not reach an exactly-once route in the loaded file, or "".
-std::string unfenced_path(const InjectPlan& plan) {
-    for (const std::string& path : plan.fence.paths) {
-        const auto fences = [&path](const config::RouteSettings& route) {
-            return route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kFence &&
+std::string at_most_once_path(const InjectPlan& plan) {
+    for (const std::string& path : plan.exactly_once.paths) {
+        const auto has_exactly_once = [&path](const config::RouteSettings& route) {
+            return route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce &&
                    path_matches(route.match.path, route.match.path_prefix, path);
         };
-        const auto fenced = std::ranges::find_if(plan.settings->routes, fences);
-        if (fenced == plan.settings->routes.end()) return path;
+        const auto is_exactly_once = std::ranges::find_if(plan.settings->routes, has_exactly_once);
+        if (is_exactly_once == plan.settings->routes.end()) return path;
 
         const auto takes_each_post = [&](const config::RouteSettings& route) {
             const config::MatchSettings& match = route.match;
-            return route.listener == fenced->listener && match.host.empty() && match.headers.empty() &&
+            return route.listener == is_exactly_once->listener && match.host.empty() && match.headers.empty() &&
                    (match.methods.empty() || contains(match.methods, std::string("POST"))) &&
                    path_matches(match.path, match.path_prefix, path);
         };
-        if (std::any_of(plan.settings->routes.begin(), fenced, takes_each_post)) return path;
+        if (std::any_of(plan.settings->routes.begin(), is_exactly_once, takes_each_post)) return path;
     }
     return "";
 }
@@ -368,14 +368,14 @@ bool fulfils_options(const InjectPlan& plan) {
     if (!plan.keys_secret.empty()) {
         const auto has_keys = [&plan](const config::RouteSettings& route) {
             return route.idempotency &&
-                   (!plan.fence.all || route.idempotency->on_unknown == config::OnUnknown::kFence);
+                   (!plan.exactly_once.all || route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce);
         };
         // The search omits the dollar sign before the brace, because it may be written as an escape sequence.
         if (plan.file.find(std::string("{") + kKeysVariable) == std::string::npos ||
             std::ranges::none_of(settings.routes, has_keys))
             return false;
     }
-    if (!unfenced_path(plan).empty()) return false;
+    if (!at_most_once_path(plan).empty()) return false;
     if (!plan.control.empty() && !has_control_settings(plan)) return false;
     if (!plan.standby) return true;
     const auto group = std::ranges::find(settings.leadership, plan.lease, &config::LeadershipSettings::name);
@@ -441,7 +441,7 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
             why +=
                 fmt::format(". A route that accepts writes inherits `{0}`, unless it has `{0} = false`", key);
     }
-    if (!plan.fence.paths.empty() && loaded.error().message.find("on_unknown") != std::string::npos)
+    if (!plan.exactly_once.paths.empty() && loaded.error().message.find("on_unknown") != std::string::npos)
         why += ". An --exactly-once path inherits the settings of its route, so give that path its own route";
     throw InjectRefusal{"with --config-file, the sidecar's config would be invalid: " + why};
 }
@@ -469,7 +469,7 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.inbound = plan.upstream.has_value();
     require_choice_of_keys(workload, plan);
     write_and_load_file(workload, plan);
-    if (const std::string path = unfenced_path(plan); plan.inbound && !path.empty()) {
+    if (const std::string path = at_most_once_path(plan); plan.inbound && !path.empty()) {
         throw InjectRefusal{"--exactly-once " + path +
                             ": with --config-file, no route with idempotency keys forwards that path to your "
                             "service; give the path its own route"};
@@ -481,7 +481,7 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
                           (plan.inbound && std::ranges::any_of(plan.settings->routes, has_keys));
     if (!plan.keys_secret.empty() && !uses_url) {
         plan.keys_secret.clear();
-        plan.fence = {};
+        plan.exactly_once = {};
         write_and_load_file(workload, plan);
     }
     if (plan.changes.empty()) return;

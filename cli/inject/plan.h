@@ -24,7 +24,7 @@ namespace outrider::cli {
 inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kChangesAnnotation = "outrider/config-file";
 inline constexpr const char* kKeysAnnotation = "outrider/keys-secret";
-inline constexpr const char* kFenceAnnotation = "outrider/exactly-once";
+inline constexpr const char* kExactlyOnceAnnotation = "outrider/exactly-once";
 // This is the name that 0.9 gave to the annotation above.
 inline constexpr const char* kDeprecatedExactlyOnceAnnotation = "outrider/fence";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
@@ -56,7 +56,7 @@ struct InjectPlan {
     // True if an option or the annotation has turned keys off.
     bool no_keys = false;
     // Without a key store, there are no exactly-once routes.
-    config::FenceOption fence;
+    config::ExactlyOnceOption exactly_once;
 
     // The standby is hot with --leader, and cold with --exec.
     std::optional<config::Standby> standby;

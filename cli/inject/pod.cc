@@ -167,13 +167,13 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
     if (const std::string paths = workload.annotation(kDeprecatedExactlyOnceAnnotation); !paths.empty()) {
         workload.warn(fmt::format("the pod annotation {} is deprecated; the output has {} instead",
-                                  kDeprecatedExactlyOnceAnnotation, kFenceAnnotation));
-        pod_template["metadata"]["annotations"][kFenceAnnotation] = paths;
+                                  kDeprecatedExactlyOnceAnnotation, kExactlyOnceAnnotation));
+        pod_template["metadata"]["annotations"][kExactlyOnceAnnotation] = paths;
         pod_template["metadata"]["annotations"].erase(kDeprecatedExactlyOnceAnnotation);
     }
-    if (plan.fence.any())
-        pod_template["metadata"]["annotations"][kFenceAnnotation] =
-            plan.fence.all ? "true" : fmt::to_string(fmt::join(plan.fence.paths, " "));
+    if (plan.exactly_once.any())
+        pod_template["metadata"]["annotations"][kExactlyOnceAnnotation] =
+            plan.exactly_once.all ? "true" : fmt::to_string(fmt::join(plan.exactly_once.paths, " "));
     if (!plan.lease_time.empty())
         pod_template["metadata"]["annotations"][kLeaseTimeAnnotation] = plan.lease_time;
     if (!plan.scrape_paths.empty())

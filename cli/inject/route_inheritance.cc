@@ -197,19 +197,19 @@ bool is_taken(const std::vector<Value>& earlier, const Value& route, const std::
     });
 }
 
-bool has_only_fenced_paths(const Value& route, const Words& patterns) {
+bool has_only_exactly_once_paths(const Value& route, const Words& patterns) {
     const std::string& path = get(get(route, "match"), "path").string;
     const auto covers = [&path](const std::string& pattern) { return path_matches(pattern, "", path); };
     return !path.empty() && std::ranges::any_of(patterns, covers);
 }
 
-void turn_fence_on(Value& route) {
+void turn_exactly_once_on(Value& route) {
     set_string(set_default(route, kKeys, {}), "on_unknown", "exactly-once");
     // Remove upstream_deduplicates. It allows a request to be resent, but each claim may be sent only once.
     std::erase_if(route.members, [](const Member& one) { return one.key == kDeduplicates; });
 }
 
-Value fenced_copy(Value route, const std::string& path, std::size_t number) {
+Value exactly_once_copy(Value route, const std::string& path, std::size_t number) {
     // The copy matches the full path, so its rewrite.prefix would replace the whole path.
     if (has(get(route, "rewrite"), "prefix")) {
         throw InjectRefusal{"--exactly-once " + path +
@@ -219,11 +219,11 @@ Value fenced_copy(Value route, const std::string& path, std::size_t number) {
     Value& match = set_default(route, "match", {});
     std::erase_if(match.members, is_path_condition);
     set_string(match, "path", path);
-    turn_fence_on(route);
+    turn_exactly_once_on(route);
     return route;
 }
 
-void fence(Value& merged, OptOuts& opt_outs, const Words& patterns, const config::HostPort& application) {
+void exactly_once(Value& merged, OptOuts& opt_outs, const Words& patterns, const config::HostPort& application) {
     if (!has(merged, "route")) return;
     std::vector<Value>& routes = set_default(merged, "route", {}).elements;
     std::vector<Value> originals = std::exchange(routes, {});
@@ -236,15 +236,15 @@ void fence(Value& merged, OptOuts& opt_outs, const Words& patterns, const config
             routes.push_back(std::move(route));
         };
         Value& original = originals[i];
-        const bool can_fence = has(original, kKeys) && leads_to_application(merged, original, application);
-        if (can_fence && has_only_fenced_paths(original, patterns)) {
-            turn_fence_on(original);
-        } else if (can_fence) {
+        const bool supports_exactly_once = has(original, kKeys) && leads_to_application(merged, original, application);
+        if (supports_exactly_once && has_only_exactly_once_paths(original, patterns)) {
+            turn_exactly_once_on(original);
+        } else if (supports_exactly_once) {
             for (const std::string& pattern : patterns) {
                 const std::string path = common_paths(original, pattern);
                 if (path.empty() || is_taken(routes, original, path)) continue;
                 ++copies;
-                append(fenced_copy(original, path, copies));
+                append(exactly_once_copy(original, path, copies));
             }
         }
         append(std::move(original));
@@ -269,9 +269,9 @@ OptOuts inherit_protections(config::Value& merged, const config::Value& written,
     return route_inheritance::inherit(merged, written, application);
 }
 
-void fence_paths(config::Value& merged, OptOuts& opt_outs, const std::vector<std::string>& paths,
+void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs, const std::vector<std::string>& paths,
                  const config::HostPort& application) {
-    route_inheritance::fence(merged, opt_outs, paths, application);
+    route_inheritance::exactly_once(merged, opt_outs, paths, application);
 }
 
 }  // namespace outrider::cli

@@ -131,7 +131,7 @@ std::string forwarding_line(const Workload& workload) {
 }
 
 std::string idempotency_table(const InjectPlan& plan) {
-    return plan.fence.all ? R"({ store = "keys", on_unknown = "exactly-once" })" : R"({ store = "keys" })";
+    return plan.exactly_once.all ? R"({ store = "keys", on_unknown = "exactly-once" })" : R"({ store = "keys" })";
 }
 
 std::string shared_store_table() {
@@ -253,8 +253,8 @@ SidecarFile write_sidecar_file(const Workload& workload, const InjectPlan& plan)
     if (plan.upstream) text += routing_tables(workload, plan);
 
     SidecarFile file{.text = protect_variables(text)};
-    if (!plan.changes.empty() || !plan.fence.paths.empty())
-        file = with_changes(file.text, plan.changes, plan.fence.paths,
+    if (!plan.changes.empty() || !plan.exactly_once.paths.empty())
+        file = with_changes(file.text, plan.changes, plan.exactly_once.paths,
                             plan.upstream.value_or(config::HostPort{}));
     file.text.insert(0, "# \\u0024 is a dollar sign that envsubst and Flux leave alone.\n");
     file.text.insert(0, first_line_for(file.text));
@@ -276,8 +276,8 @@ std::string lines_for_options(const InjectPlan& plan) {
     if (!plan.keys_secret.empty()) text += shared_store_table();
     const std::string guard =
         plan.standby ? "leader_guard = " + config::string_literal(plan.lease) + "\n" : "";
-    if (!plan.fence.paths.empty())
-        text += "\n# Before your service's [[route]]:" + config::fenced_routes(plan.fence, guard);
+    if (!plan.exactly_once.paths.empty())
+        text += "\n# Before your service's [[route]]:" + config::exactly_once_routes(plan.exactly_once, guard);
     if (plan.standby || !plan.keys_secret.empty()) text += "\n# In your service's [[route]]:\n" + guard;
     if (!plan.keys_secret.empty()) text += "idempotency = " + idempotency_table(plan) + "\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";

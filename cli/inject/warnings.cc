@@ -40,11 +40,11 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
         workload.note("idempotency keys belong to the pod's namespace and the Service " + plan.service +
                       "; if you rename that Service, do so before you run inject");
     }
-    if (plan.fence.all && !plan.own_file) {
+    if (plan.exactly_once.all && !plan.own_file) {
         workload.warn(fmt::format("{}: --exactly-once /pay, or the pod annotation `{}: /pay`",
-                                  config::kFenceAllWarning, kFenceAnnotation));
+                                  config::kExactlyOnceAllWarning, kExactlyOnceAnnotation));
     }
-    if (plan.fence.any() && plan.changes.empty())
+    if (plan.exactly_once.any() && plan.changes.empty())
         workload.note(
             "with --exactly-once, the key store must be your service's PostgreSQL database, and each POST "
             "and PATCH on an exactly-once route needs an idempotency key and a call to outrider.mark()");
@@ -92,7 +92,7 @@ void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& pla
                             "in the route or remove `store`",
                             route.name, what));
         };
-        if (plan.fence.all && general.on_unknown == config::OnUnknown::kFence &&
+        if (plan.exactly_once.all && general.on_unknown == config::OnUnknown::kExactlyOnce &&
             route.idempotency->on_unknown != general.on_unknown)
             lacks("exactly-once");
         const auto in_scope = [&](const config::Selector& one) {
@@ -130,7 +130,7 @@ void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
                             "leader_guard = \"{}\", or leader_guard = false",
                             route->name, plan.lease));
         }
-        if (route->idempotency && route->idempotency->on_unknown == config::OnUnknown::kFence)
+        if (route->idempotency && route->idempotency->on_unknown == config::OnUnknown::kExactlyOnce)
             workload.note(
                 "route " + route->name +
                 " uses `exactly-once`, so its key store must be your service's PostgreSQL database");

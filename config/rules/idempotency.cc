@@ -148,7 +148,7 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     };
     if (settings.require)
         refuse("require", "this mode identifies a request without an idempotency key by its content");
-    if (settings.on_unknown == OnUnknown::kFence)
+    if (settings.on_unknown == OnUnknown::kExactlyOnce)
         refuse("on_unknown", "\"exactly-once\" requires an idempotency key from the client");
     if (!settings.key_is_standard_header())
         refuse("key", "an idempotency key from the client must be in a single header");
@@ -251,9 +251,9 @@ void apply_idempotency_rules(TableReader& table, IdempotencySettings& settings) 
 
 // A claim is the store's record that one request owns a key. On an exactly-once route, the service marks that
 // claim in its own transaction. The mark succeeds only once, so every attempt must have a claim of its own.
-void apply_fence_rules(TableReader& table, RouteSettings& settings) {
+void apply_exactly_once_rules(TableReader& table, RouteSettings& settings) {
     IdempotencySettings& keys = *settings.idempotency;
-    if (keys.on_unknown != OnUnknown::kFence) return;
+    if (keys.on_unknown != OnUnknown::kExactlyOnce) return;
 
     const auto refuse = [&table](const std::string& other, const char* why) {
         table.error("on_unknown", "\"exactly-once\" cannot be used with " + other + ": " + why);

@@ -42,6 +42,6 @@ void apply_idempotency_rules(TableReader& table, IdempotencySettings& settings);
 
 // Refuses the settings of a route that contradict on_unknown = "exactly-once". The route must have
 // [route.idempotency], and `table` is the reader of that table.
-void apply_fence_rules(TableReader& table, RouteSettings& settings);
+void apply_exactly_once_rules(TableReader& table, RouteSettings& settings);
 
 }  // namespace outrider::config

@@ -55,9 +55,9 @@ void check_response_fits(const IdempotencySettings& keys, const StoreSettings& s
     }
 }
 
-void check_fence(const IdempotencySettings& keys, const StoreSettings& store, const std::string& key,
+void check_exactly_once(const IdempotencySettings& keys, const StoreSettings& store, const std::string& key,
                  Diagnostics& diagnostics) {
-    if (keys.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
+    if (keys.on_unknown != OnUnknown::kExactlyOnce || store.kind == StoreKind::kPostgres) return;
     diagnostics.error(
         key,
         "\"exactly-once\" requires " + path_of(store) +
@@ -264,7 +264,7 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
 
         if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
             check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);
-            check_fence(*route.idempotency, *store, path + ".idempotency.on_unknown", diagnostics);
+            check_exactly_once(*route.idempotency, *store, path + ".idempotency.on_unknown", diagnostics);
         }
     }
 }

@@ -14,7 +14,7 @@ constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreError::kRej
 
 constexpr Choice<OnUnknown> kOnUnknowns[] = {{"reject", OnUnknown::kReject},
                                              {"reexecute", OnUnknown::kReexecute},
-                                             {"exactly-once", OnUnknown::kFence}};
+                                             {"exactly-once", OnUnknown::kExactlyOnce}};
 
 constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemory},
                                              {"log", StoreKind::kLog},

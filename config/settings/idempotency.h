@@ -26,7 +26,7 @@ enum class KeyMode : std::uint8_t { kRequest, kWebhook, kContent };
 enum class OnStoreError : std::uint8_t { kReject, kForward };
 
 // Says what happens to a retry if nobody knows whether the first request was executed.
-enum class OnUnknown : std::uint8_t { kReject, kReexecute, kFence };
+enum class OnUnknown : std::uint8_t { kReject, kReexecute, kExactlyOnce };
 
 // A key that a client sends is remembered for this long by default.
 inline constexpr Duration kKeyWindow = 24h;
@@ -105,7 +105,7 @@ struct IdempotencySettings {
     // header: a key from elsewhere may merely identify the resource, and would then block its second update.
     bool covers(std::string_view method) const {
         if (contains(methods, method)) return true;
-        return on_unknown == OnUnknown::kFence && (method == "PUT" || method == "DELETE") &&
+        return on_unknown == OnUnknown::kExactlyOnce && (method == "PUT" || method == "DELETE") &&
                key_is_standard_header() && key_in_field("Idempotency-Key");
     }
 

@@ -37,7 +37,7 @@ class Bench:
         assert self.proxy.alive(), \
                f"{self.proxy.name} ended with {self.proxy.child.returncode}:\n{self.proxy.log()}"
 
-    def fence(self):
+    def exactly_once(self):
         """Sends a barrier request on a new connection, waits for it at the upstream, and returns its target.
 
         The proxy has one worker, so all earlier forwarded requests have arrived by then.
@@ -51,9 +51,9 @@ class Bench:
         assert self.upstream.wait_for(self.upstream.settled, 5), "the scripted upstream is behind"
         return target
 
-    def reached(self, fence):
+    def reached(self, exactly_once):
         """Returns the complete requests at the upstream, except for the barrier request from fence()."""
-        return [request for request in self.upstream.requests if request.target != fence]
+        return [request for request in self.upstream.requests if request.target != exactly_once]
 
     def stop(self):
         try:

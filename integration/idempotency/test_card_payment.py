@@ -15,7 +15,7 @@ from harness.clock import DEADLINE
 from harness.idempotency.keyed import post_bytes
 from harness.idempotency.postgres import MISSING, Postgres, standby_of
 from harness.payments.audit import audit
-from harness.payments.frameworks import JSON, FencedSidecar, FrameworkShop, create_tables, pay_under_kills
+from harness.payments.frameworks import JSON, ExactlyOnceSidecar, FrameworkShop, create_tables, pay_under_kills
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
@@ -72,7 +72,7 @@ def shop(postgres, network):
 
 @pytest.fixture
 def sidecar(postgres, shop):
-    with shop, FencedSidecar(shop, postgres) as started:
+    with shop, ExactlyOnceSidecar(shop, postgres) as started:
         yield started
 
 
@@ -114,7 +114,7 @@ def test_a_standby_that_lacks_the_intent_charges_no_card_again(postgres, network
     (standby.data / "standby.signal").unlink()
     with network.timing_out():
         assert pay_by_card(sidecar).status == 500
-    with standby, card_shop(standby, network) as moved, FencedSidecar(moved, standby) as other:
+    with standby, card_shop(standby, network) as moved, ExactlyOnceSidecar(moved, standby) as other:
         assert pay_by_card(other).status == 201
         assert charges_and_bookings(network, standby) == (1, 1)
 

@@ -18,7 +18,7 @@ from harness.idempotency.key_schema import Key
 from harness.idempotency.keyed import post, post_bytes, problem_of
 from harness.idempotency.postgres import MISSING, SCHEMA, Postgres
 from harness.payments.audit import audit
-from harness.payments.frameworks import (EXAMPLES, GO, JSON, FencedSidecar, FrameworkShop, at_commit,
+from harness.payments.frameworks import (EXAMPLES, GO, JSON, ExactlyOnceSidecar, FrameworkShop, at_commit,
                                          create_tables, order, pay_under_kills, receipts_of)
 from harness.recipe_text import Section
 
@@ -57,7 +57,7 @@ def key(postgres):
 
 
 def send(shop, body, claim=None):
-    fields = JSON + ([("Outrider-Claim", claim.fence)] if claim else [])
+    fields = JSON + ([("Outrider-Claim", claim.exactly_once)] if claim else [])
     with shop.client() as client:
         return client.request(post_bytes(None, "/pay", body, fields=fields))
 
@@ -116,7 +116,7 @@ def test_verification_steps_of_the_guide_pass(postgres, shop):
                                             "DATABASE_URL": postgres.url("postgres")})
 
     keyless, keyed, query = Section("exactly-once", "Verify the setup").commands
-    with FencedSidecar(shop, postgres) as sidecar:
+    with ExactlyOnceSidecar(shop, postgres) as sidecar:
         assert output_of(keyless).startswith("HTTP/1.1 400")
         assert output_of(keyed).startswith("HTTP/1.1 201")
         assert "Idempotent-Replayed: true" in output_of(keyed)
@@ -129,9 +129,9 @@ def test_verification_steps_of_the_guide_pass(postgres, shop):
 @NEEDS["rails"]
 def test_a_format_of_rails_needs_its_own_entry(postgres):
     with FrameworkShop("rails", postgres) as rails:
-        with FencedSidecar(rails, postgres) as sidecar:
+        with ExactlyOnceSidecar(rails, postgres) as sidecar:
             assert post(sidecar, None, "/pay.json", order("book"), fields=JSON).status == 201
-        with FencedSidecar(rails, postgres, ["--exactly-once", "/pay", "/pay.json"]) as sidecar:
+        with ExactlyOnceSidecar(rails, postgres, ["--exactly-once", "/pay", "/pay.json"]) as sidecar:
             problem_of(post(sidecar, None, "/pay.json", order("book"), fields=JSON), 400, "missing")
 
 
@@ -275,6 +275,6 @@ def test_spring_applies_the_schema_and_marks(tmp_path):
     with Postgres() as server, contextlib.closing(server.connect("sidecar")) as connection:
         key = Key(connection, "fence")
         url = f"jdbc:postgresql://127.0.0.1:{server.port}/shop?user=postgres"
-        subprocess.run(["java", "-cp", ":".join(JARS), tmp_path / "Shop.java", url, key.claim(lease=0).fence,
+        subprocess.run(["java", "-cp", ":".join(JARS), tmp_path / "Shop.java", url, key.claim(lease=0).exactly_once,
                         SCHEMA], check=True)
         assert key.claim().body == b"paid"

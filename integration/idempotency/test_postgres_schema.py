@@ -71,7 +71,7 @@ def book(app):
 def mark(app, claim, commit=True, early=False):
     if not early:
         book(app)
-    query(app, "SELECT outrider.mark(%s)", claim.fence)
+    query(app, "SELECT outrider.mark(%s)", claim.exactly_once)
     if commit:
         app.commit()
 
@@ -84,7 +84,7 @@ def refusal(connection, text, *arguments):
 
 
 def refused_mark(app, claim):
-    return refusal(app, "SELECT outrider.mark(%s)", claim.fence)
+    return refusal(app, "SELECT outrider.mark(%s)", claim.exactly_once)
 
 
 def result_and(key, column):
@@ -98,7 +98,7 @@ def result_and(key, column):
 def test_a_response_is_replayed_for_the_same_request_until_the_window_ends(sidecar, later):
     key = Key(sidecar)
     first = key.claim()
-    assert (first.result, first.fence, first.reexecution) == ("claimed", None, False)
+    assert (first.result, first.exactly_once, first.reexecution) == ("claimed", None, False)
     assert key.claim().result == "in_flight"
     assert key.but(request="pay 2").claim().result == "mismatch"
     assert key.complete(first) == "stored"
@@ -248,13 +248,13 @@ def test_a_window_can_count_from_the_response(sidecar, later):
 
 
 def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owner):
-    free, taken, held, fenced = keys = [Key(sidecar), Key(sidecar), Key(sidecar), Key(sidecar, "fence")]
+    free, taken, held, is_exactly_once = keys = [Key(sidecar), Key(sidecar), Key(sidecar), Key(sidecar, "fence")]
     claims = [key.claim() for key in keys]
     query(owner, "DELETE FROM outrider.keys")
     taken.claim()
     held.but(caller="bob").claim()
     assert [key.complete(claim) for key, claim in zip(keys, claims)] == ["stored", "lost", "lost", "unmarked"]
-    assert (free.claim().result, fenced.claim().result) == ("replay", "claimed")
+    assert (free.claim().result, is_exactly_once.claim().result) == ("replay", "claimed")
 
 
 def test_a_correction_replaces_a_rejection_unless_another_key_holds_its_operation(sidecar):
@@ -290,7 +290,7 @@ def test_the_response_of_a_lost_correction_replaces_the_rejection_that_came_back
 
 
 def test_two_attempts_commit_once_in_every_interleaving(server, sidecar):
-    """test_fence_slow.py runs all three isolation levels."""
+    """test_exactly_once_slow.py runs all three isolation levels."""
     assert_one_booking_each(server, report=False, isolations=["READ COMMITTED"])
 
 
@@ -496,12 +496,12 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
     for message, values in {
         "OR002 outrider.mark: the request has no Outrider-Claim field": [None, ""],
         "OR002 outrider.mark: the argument is not an Outrider-Claim":
-            ["undefined", claim.fence[:64], claim.fence + "\n", f"{claim.fence}, {claim.fence}"],
+            ["undefined", claim.exactly_once[:64], claim.exactly_once + "\n", f"{claim.exactly_once}, {claim.exactly_once}"],
         "OR001 outrider.mark: this claim was revoked, or was never issued":
-            [claim.fence[:64] + other.fence[64:], unfenced.id.hex() + claim.fence[64:]],
+            [claim.exactly_once[:64] + other.exactly_once[64:], unfenced.id.hex() + claim.exactly_once[64:]],
     }.items():
         for value in values:
-            assert message in refused_mark(app, claim._replace(fence=value)), value
+            assert message in refused_mark(app, claim._replace(exactly_once=value)), value
     mark(app, claim)
 
 
@@ -692,7 +692,7 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
         claim = key.claim()
         key.but(caller="bob", request="pay 2").claim()
         key.renew(claim)
-        key.call("mark", claim.fence)
+        key.call("mark", claim.exactly_once)
         key.complete(claim)
         key.view()
         Key(session).resolve(True)

@@ -58,12 +58,12 @@ def call(client, port, key):
 @pytest.mark.parametrize("kind, on_unknown", [("postgres", "exactly-once"), ("postgres", "reexecute"),
                                               ("redis", "reexecute")])
 def test_one_call_ends_with_its_response_although_its_sidecar_is_killed(client, kind, on_unknown):
-    fenced, keys, hanging, ended = on_unknown == "exactly-once", ["booked", "unbooked"], [], threading.Event()
+    is_exactly_once, keys, hanging, ended = on_unknown == "exactly-once", ["booked", "unbooked"], [], threading.Event()
 
     def book(request):
         key = request.one("idempotency-key").decode()
         receipt = json.dumps({"id": key})
-        if fenced:
+        if is_exactly_once:
             database.sql("INSERT INTO payments VALUES (%s); SELECT outrider.mark(%s, 200, %s)",
                          key, request.one("outrider-claim").decode(), receipt)
         else:
@@ -82,12 +82,12 @@ def test_one_call_ends_with_its_response_although_its_sidecar_is_killed(client, 
 
     def replica(script):
         app = stack.enter_context(ScriptedUpstream(script))
-        body = keyed_body(app.port, {"on_unknown": on_unknown}, upstream_deduplicates=not fenced)
+        body = keyed_body(app.port, {"on_unknown": on_unknown}, upstream_deduplicates=not is_exactly_once)
         return stack.enter_context(sidecar_with(store, body))
 
     with StoreKind(kind) as store, contextlib.ExitStack() as stack:
         database = store.postgres or stack.enter_context(Postgres(schema=False))
-        database.sql(f"CREATE TABLE payments (key text {'' if fenced else 'UNIQUE'})")
+        database.sql(f"CREATE TABLE payments (key text {'' if is_exactly_once else 'UNIQUE'})")
         doomed = replica(hangs)
         stack.callback(ended.set)
         balancer = stack.enter_context(Balancer(doomed, replica(responds)))

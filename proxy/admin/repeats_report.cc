@@ -219,11 +219,11 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
     if (row.content_mode && row.passed(PassReason::kNoEndUser) != 0 && !row.cookies.empty())
         return fmt::format("The duplicates had these cookies: {}.", cookie_names(row));
     if (route.idempotency && row.repeats_with_key != 0 && !route.idempotency->covers(row.method)) {
-        const bool fenced = route.idempotency->on_unknown == config::OnUnknown::kFence;
+        const bool exactly_once = route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce;
         return fmt::format(
             "This route ignores idempotency keys on {0} requests. To block these duplicates, {1}add {0} to "
             "its idempotency.methods.",
-            row.method, fenced ? "make the handler call outrider.mark(), and " : "");
+            row.method, exactly_once ? "make the handler call outrider.mark(), and " : "");
     }
     if (route.idempotency && !row.unused_key_header.empty())
         return fmt::format("This route now reads the idempotency key from {}.", row.unused_key_header);

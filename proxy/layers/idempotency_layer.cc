@@ -194,7 +194,7 @@ void IdempotentRequest::claim() {
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
-    const bool exclusive = policy_ == KeyPolicy::kFence && idempotency::is_random_uuid(key.text);
+    const bool exclusive = policy_ == KeyPolicy::kExactlyOnce && idempotency::is_random_uuid(key.text);
     keyed_ = {.key = key.digest,
               .fingerprint = fingerprint,
               .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
@@ -298,7 +298,7 @@ void IdempotentRequest::act_on(const idempotency::ClaimResult& result) {
 void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     drop_abandoned_copies();
     request_->context.key_outcome = KeyOutcome::kFirst;
-    request_->claim = request_->arena.copy(allowed.fence);
+    request_->claim = request_->arena.copy(allowed.exactly_once);
     request_->attempt_end = allowed.attempt_end;
     prepare_to_send(SendTime::kLater);
     start_inner(*layer_.next_);

@@ -51,7 +51,7 @@ bool has_key_at_stake(const Request& request) {
     const config::RouteSettings& route = *request.route->settings;
     const idempotency::KeyPolicy policy =
         key_policy_of(route, request.head().method_text(), {.deduplicated = route.upstream_deduplicates});
-    return policy != idempotency::KeyPolicy::kFence && policy != idempotency::KeyPolicy::kDeduplicated;
+    return policy != idempotency::KeyPolicy::kExactlyOnce && policy != idempotency::KeyPolicy::kDeduplicated;
 }
 
 // Lets calls reach the service while the lease lasts. A follower read has an empty guard, which never

@@ -24,8 +24,8 @@ inline idempotency::KeyPolicy key_policy_of(const config::RouteSettings& route, 
     if (key.from_content) return kContent;
     if (keys.webhook()) return kWebhook;
     // The handler of an unlisted method may not mark, and would then run twice with a claim.
-    if (keys.on_unknown == config::OnUnknown::kFence)
-        return contains(keys.methods, method) ? kFence : kAtMostOnce;
+    if (keys.on_unknown == config::OnUnknown::kExactlyOnce)
+        return contains(keys.methods, method) ? kExactlyOnce : kAtMostOnce;
     if (keys.on_unknown == config::OnUnknown::kReject) return kAtMostOnce;
     return key.deduplicated ? kDeduplicated : kReexecute;
 }

@@ -49,9 +49,9 @@ std::string reference() {
 // The contents of the fenced blocks of a language, in order.
 std::vector<std::string> blocks(const std::string& text, const std::string& language) {
     std::vector<std::string> out;
-    const std::string fence = "```" + language + "\n";
-    for (std::size_t at = text.find(fence); at != std::string::npos; at = text.find(fence, at)) {
-        at += fence.size();
+    const std::string exactly_once = "```" + language + "\n";
+    for (std::size_t at = text.find(exactly_once); at != std::string::npos; at = text.find(exactly_once, at)) {
+        at += exactly_once.size();
         out.push_back(text.substr(at, text.find("```", at) - at));
     }
     return out;

@@ -115,11 +115,11 @@ TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
 }
 
 TEST(Guardrails, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
-    const std::string fenced = route(kPay + "idempotency.on_unknown = 'exactly-once'");
+    const std::string is_exactly_once = route(kPay + "idempotency.on_unknown = 'exactly-once'");
     const std::string puts = route("match.methods = ['PUT']");
-    EXPECT_EQ(lost(fenced, puts + fenced), "keys");
+    EXPECT_EQ(lost(is_exactly_once, puts + is_exactly_once), "keys");
     EXPECT_EQ(lost(route(kPay), puts + route(kPay)), "");
-    EXPECT_EQ(lost(fenced, route(kPay)), "");
+    EXPECT_EQ(lost(is_exactly_once, route(kPay)), "");
 }
 
 TEST(Guardrails, ConfigVersionLeavesTheDefaultNamespaceToTheSidecars) {

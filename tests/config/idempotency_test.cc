@@ -329,7 +329,7 @@ TEST(ConfigIdempotency, WarnsOfEachSettingThatWeakensTheGuarantee) {
 }
 
 // An exactly-once route with these lines after on_unknown. The store has kind = "postgres".
-std::string fenced(std::string_view lines) {
+std::string is_exactly_once(std::string_view lines) {
     return file_with_route(
                "name = \"pay\"\ncluster = \"app\"\n[route.idempotency]\nstore = \"s\"\non_unknown = "
                "\"exactly-once\"\n" +
@@ -337,16 +337,16 @@ std::string fenced(std::string_view lines) {
            "[store.s]\nkind = \"postgres\"\nurl = \"postgres://db/shop\"\n[node]\nservice = \"shop\"\n";
 }
 
-TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
-    EXPECT_TRUE(idempotency_of(fenced("")).require);
-    check(fenced, {{"", ""}, {"require = true", ""}});
+TEST(ConfigIdempotency, ExactlyOnceRefusesWhatSendsARequestWithoutItsOwnClaim) {
+    EXPECT_TRUE(idempotency_of(is_exactly_once("")).require);
+    check(is_exactly_once, {{"", ""}, {"require = true", ""}});
     // Some of these settings also get a warning of their own.
     const std::vector<Row> refused{{"require = false", "require = false"},
                                    {"on_store_error = \"forward\"", "on_store_error = \"forward\""},
                                    {"[route.batch]\nformat = \"json-array\"\npath = \"/bulk\"", "batch"},
                                    {"[route.retry]", "retry"}};
     for (const Row& row : refused) {
-        const LoadResult result = parse_text(fenced(row.lines));
+        const LoadResult result = parse_text(is_exactly_once(row.lines));
         EXPECT_FALSE(result.settings) << row.lines;
         EXPECT_THAT(lines_of(result),
                     testing::Contains(testing::HasSubstr("on_unknown: \"exactly-once\" cannot be used with " +

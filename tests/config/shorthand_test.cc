@@ -30,9 +30,9 @@ TEST(ConfigShorthand, HoldIsADurationOrZero) {
     EXPECT_TRUE(bare.error().message.starts_with("--hold: "));
 }
 
-TEST(ConfigShorthand, FenceNeedsPostgres) {
-    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop", .fence = {.all = true}};
-    EXPECT_EQ(settings_for(options).routes.at(0).idempotency->on_unknown, OnUnknown::kFence);
+TEST(ConfigShorthand, ExactlyOnceNeedsPostgres) {
+    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop", .exactly_once = {.all = true}};
+    EXPECT_EQ(settings_for(options).routes.at(0).idempotency->on_unknown, OnUnknown::kExactlyOnce);
     for (const char* keys : {"", "./keys", "redis://cache"}) {
         options.keys = keys;
         EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message,
@@ -42,14 +42,14 @@ TEST(ConfigShorthand, FenceNeedsPostgres) {
 
 TEST(ConfigShorthand, OnlyTheNamedPathsAreExactlyOnceAndAllShareTheirKeys) {
     Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop"};
-    options.fence = parse_fence_option({"/pay", "/orders/{id}/refund", "/pay"}).value();
+    options.exactly_once = parse_exactly_once_option({"/pay", "/orders/{id}/refund", "/pay"}).value();
     const std::vector<RouteSettings> routes = settings_for(options).routes;
     ASSERT_EQ(routes.size(), 3U);
     EXPECT_EQ(routes[0].match.path, "/pay");
     EXPECT_EQ(routes[1].match.path, "/orders/{id}/refund");
     for (const RouteSettings& route : routes) {
         EXPECT_EQ(route.idempotency->on_unknown,
-                  route.name == "app" ? OnUnknown::kReject : OnUnknown::kFence);
+                  route.name == "app" ? OnUnknown::kReject : OnUnknown::kExactlyOnce);
         EXPECT_EQ(route.idempotency->key_namespace, "shop");
     }
     options.keys = "./keys";
@@ -63,11 +63,11 @@ TEST(ConfigShorthand, KeyHeaderAndWindowApplyToEveryRoute) {
                       .service = "shop",
                       .key_header = "X-Key",
                       .key_window = "7d"};
-    for (const FenceOption& fence :
-         {FenceOption{}, FenceOption{.all = true}, FenceOption{.paths = {"/pay"}}}) {
-        options.fence = fence;
+    for (const ExactlyOnceOption& exactly_once :
+         {ExactlyOnceOption{}, ExactlyOnceOption{.all = true}, ExactlyOnceOption{.paths = {"/pay"}}}) {
+        options.exactly_once = exactly_once;
         const Settings settings = settings_for(options);
-        ASSERT_EQ(settings.routes.size(), fence.paths.size() + 1);
+        ASSERT_EQ(settings.routes.size(), exactly_once.paths.size() + 1);
         for (const RouteSettings& route : settings.routes) {
             EXPECT_TRUE(route.idempotency->key_in_field("X-Key")) << route.name;
             EXPECT_EQ(route.idempotency->window, 7 * 24h) << route.name;
@@ -86,11 +86,11 @@ TEST(ConfigShorthand, InvalidKeyHeaderOrWindowNamesTheOption) {
         EXPECT_THAT(error("", window), testing::StartsWith("--key-ttl: "));
 }
 
-TEST(ConfigShorthand, FenceRefusesAPathThatWouldMatchNoRequest) {
+TEST(ConfigShorthand, ExactlyOnceRefusesAPathThatWouldMatchNoRequest) {
     for (const char* path : {"", "pay", "/pay?a", "/a,/b", "/a /b", "/pay/*", "/orders/:id",
                              "/orders/<int:id>", "/orders/[id]", "/orders/{id}.json", "/${STAGE}/pay"})
-        EXPECT_FALSE(parse_fence_option({path}).ok()) << path;
-    EXPECT_TRUE(parse_fence_option({"/", "/pay.json", "/v1/payments:capture"}).ok());
+        EXPECT_FALSE(parse_exactly_once_option({path}).ok()) << path;
+    EXPECT_TRUE(parse_exactly_once_option({"/", "/pay.json", "/v1/payments:capture"}).ok());
 }
 
 TEST(ConfigShorthand, TakesTheServicesAddressAsUsersTypeIt) {

@@ -41,13 +41,13 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
     if (policy == KeyPolicy::kContent && response.changes_cookie && response.too_large) return kFreed;
 
     // A redirect may follow a committed change, or may lead to a login. Only a mark can tell these apart.
-    const bool fenced = policy == KeyPolicy::kFence;
+    const bool exactly_once = policy == KeyPolicy::kExactlyOnce;
     const int result = response.grpc_status.value_or(response.status);
-    const bool rejected = is_rejection(result) || (fenced && result / 100 == 3);
+    const bool rejected = is_rejection(result) || (exactly_once && result / 100 == 3);
 
     // The store would mistake the 200 of a failed gRPC call for a success, so report an unknown outcome and
     // let the mark decide.
-    if (fenced && result != response.status && !rejected) return kUnknown;
+    if (exactly_once && result != response.status && !rejected) return kUnknown;
 
     if (result >= 500 && rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown) return kUnknown;
 
@@ -72,7 +72,7 @@ std::optional<KeyDisposition> when_unwanted(OwnerResponse response, KeyPolicy po
     if (!response.is_stream || response.status / 100 != 2 || policy == KeyPolicy::kWebhook)
         return std::nullopt;
     // Closing the stream may roll back the service's transaction.
-    if (policy == KeyPolicy::kFence) return kUnknown;
+    if (policy == KeyPolicy::kExactlyOnce) return kUnknown;
     response.too_large = true;
     return after_end(response, policy);
 }

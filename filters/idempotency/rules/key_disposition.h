@@ -12,7 +12,7 @@
 //   got any other complete response                    done
 //   began a stream with 2xx, which Outrider closed     done
 //
-// With kFence (exactly-once routes), the store also checks the mark that the service commits in its
+// With kExactlyOnce (exactly-once routes), the store also checks the mark that the service commits in its
 // transaction, and the mark overrides each of these results. With kDeduplicated, a 5xx leaves the outcome
 // unknown, so that the retry is executed. With kContent, the outcome is never unknown: a status below 400
 // makes the key done, and anything else frees it.

@@ -9,7 +9,7 @@
 
 namespace outrider::idempotency {
 
-enum class KeyPolicy : std::uint8_t { kAtMostOnce, kReexecute, kDeduplicated, kFence, kWebhook, kContent };
+enum class KeyPolicy : std::uint8_t { kAtMostOnce, kReexecute, kDeduplicated, kExactlyOnce, kWebhook, kContent };
 
 struct PolicyRules {
     enum OnServerError : std::uint8_t { kReplay, kLeaveUnknown, kAskMark, kFreeKey };
@@ -37,7 +37,7 @@ constexpr PolicyRules rules_of(KeyPolicy policy) {
         case KeyPolicy::kAtMostOnce:   return {OnLostOwner::kReject,       kReplay,       20s,  kUnclaim};
         case KeyPolicy::kReexecute:    return {OnLostOwner::kReexecute,    kReplay,       20s,  kUnclaim};
         case KeyPolicy::kDeduplicated: return {OnLostOwner::kDeduplicated, kLeaveUnknown, 5s,   kKeepClaim};
-        case KeyPolicy::kFence:        return {OnLostOwner::kFence,        kAskMark,      5s,   kKeepClaim};
+        case KeyPolicy::kExactlyOnce:        return {OnLostOwner::kExactlyOnce,        kAskMark,      5s,   kKeepClaim};
         case KeyPolicy::kWebhook:      return {OnLostOwner::kRelease,      kFreeKey,      20s,  kUnclaim};
         case KeyPolicy::kContent:      return {OnLostOwner::kRelease,      kFreeKey,      20s,  kKeepClaim};
     }

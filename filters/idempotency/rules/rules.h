@@ -81,7 +81,7 @@ enum class OnLostOwner : std::uint8_t {
     kRelease,
     // The next duplicate revokes the claim, unless the service has committed its mark. A mark is a call of
     // outrider.mark() in the service's own transaction, so only PostgreSQL supports this value.
-    kFence,
+    kExactlyOnce,
     // The next duplicate is executed at once, because the upstream itself executes each key only once.
     kDeduplicated,
 };
@@ -248,8 +248,8 @@ struct Forward {
     // An earlier execution may have taken effect.
     bool reexecution = false;
 
-    // With OnLostOwner::kFence, this is the value of the Outrider-Claim header. Otherwise it is empty.
-    std::string fence{};
+    // With OnLostOwner::kExactlyOnce, this is the value of the Outrider-Claim header. Otherwise it is empty.
+    std::string exactly_once{};
 };
 
 // Replay the recorded response.
@@ -355,11 +355,11 @@ enum class Settled : std::uint8_t {
     kReleased,
     // The key's outcome is unknown. Send the error.
     kUnknown,
-    // With kFence, the service responded with 2xx, but committed no mark.
+    // With kExactlyOnce, the service responded with 2xx, but committed no mark.
     kUnmarked,
     // This is like kUnmarked, but the service's mark was rolled back. Send an error instead of the 2xx.
     kRolledBack,
-    // With kFence, the mark came before any write. The key is done after a 2xx, and unknown otherwise.
+    // With kExactlyOnce, the mark came before any write. The key is done after a 2xx, and unknown otherwise.
     kEarlyMark,
     // Another owner took over, or the key is gone. Nothing changed; send the response or error anyway.
     kTooLate,

@@ -50,7 +50,7 @@ class Claimant {
     bool waited = false;
 
     // The store sets this before on_settled() if the owner has reported an error, but the service has
-    // committed a mark with a response (OnLostOwner::kFence).
+    // committed a mark with a response (OnLostOwner::kExactlyOnce).
     std::optional<Replay> response_of_mark;
 
     // The StoreClient points this at its own state while a call is outstanding. The claimant must not change

@@ -73,15 +73,15 @@ class FrameworkShop(Process):
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-class FencedSidecar(Sidecar):
+class ExactlyOnceSidecar(Sidecar):
     """Runs the guide's command. `fence` replaces its option --exactly-once."""
 
-    def __init__(self, shop, postgres, fence=None):
+    def __init__(self, shop, postgres, exactly_once=None):
         super().__init__("")
         command = Section("exactly-once", "Turn on exactly-once routes").commands[0]
         self.words = shlex.split(command.replace("3000", str(shop.port)))[1:]
-        if fence is not None:
-            self.words[self.words.index("--exactly-once"):] = fence
+        if exactly_once is not None:
+            self.words[self.words.index("--exactly-once"):] = exactly_once
         self.url = postgres.url()
 
     def command(self):
@@ -114,7 +114,7 @@ def at_commit(postgres, statement):
                  "FOR EACH ROW EXECUTE FUNCTION at_commit()")
 
 
-def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, decline_status=422, **habits):
+def pay_under_kills(shop, postgres, is_exactly_once=True, kills=6, request=request_for, decline_status=422, **habits):
     """Starts the shop, and sends payments while killing processes. Returns the payments and the faults, as
     audit() takes them. `habits` is passed to Payers."""
     def is_committing():
@@ -129,8 +129,8 @@ def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, d
     rng, faults = random.Random(SEED), []
     with contextlib.ExitStack() as stack:
         replica = [stack.enter_context(shop)]
-        if fenced:
-            replica.append(stack.enter_context(FencedSidecar(replica[0], postgres)))
+        if is_exactly_once:
+            replica.append(stack.enter_context(ExactlyOnceSidecar(replica[0], postgres)))
         payers = stack.enter_context(Payers([replica[-1].port], rate=10, impatient=0, request=request,
                                             decline_status=decline_status, **habits))
         for number in range(kills):

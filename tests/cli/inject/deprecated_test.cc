@@ -6,7 +6,7 @@ namespace {
 
 TEST(InjectDeprecated, OldAnnotationKeepsItsExactlyOnceRoutes) {
     for (const std::string value : {"'/pay /refund'", "'true'", "'false'"}) {
-        const InjectOptions options{.keys_secret = "db", .fence = {.paths = {"/other"}}};
+        const InjectOptions options{.keys_secret = "db", .exactly_once = {.paths = {"/other"}}};
         const Output expected(annotated(shop(), "outrider/exactly-once: " + value), options);
         for (const std::string& also : {std::string(), ", outrider/exactly-once: " + value}) {
             const Output moved(annotated(shop(), "outrider/fence: " + value + also), options);
@@ -27,7 +27,7 @@ TEST(InjectDeprecated, OldImageIsNotGivenTheNewSpelling) {
     const auto running = [](const std::string& image) {
         return Output(shop(), {.image = image, .keys_secret = "db"}).text;
     };
-    InjectOptions options{.keys_secret = "db", .fence = {.paths = {"/pay"}}};
+    InjectOptions options{.keys_secret = "db", .exactly_once = {.paths = {"/pay"}}};
     for (const char* image : {"outrider:0.9.0", "registry:5000/outrider:0.9"})
         EXPECT_PART(refusal(running(image), options), "pass --image");
     for (const char* image : {"outrider:1.0.0", "outrider:10.0.0", "10.0.0.1:5000/outrider"})

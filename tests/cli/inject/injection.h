@@ -94,8 +94,8 @@ struct Output {
             const Result<Injected> twice = inject(text, again);
             EXPECT_EQ(twice ? twice->text : twice.error().message, text);
         }
-        const bool fenced = file().find("\"exactly-once\"") != std::string::npos;
-        if (!file().empty()) load(fenced ? "postgres://db/shop" : "redis://keys");
+        const bool is_exactly_once = file().find("\"exactly-once\"") != std::string::npos;
+        if (!file().empty()) load(is_exactly_once ? "postgres://db/shop" : "redis://keys");
     }
 
     const Json& object(const std::string& kind, std::size_t index = 0) const {

@@ -35,17 +35,17 @@ TEST(InjectKeys, TheAnnotationDecidesAndNoOptionRemovesAStore) {
     EXPECT_EQ(secret_of(Output(Output(shop(), {.keys_secret = "all"}).text, {.keys_secret = "none"})), "all");
 }
 
-TEST(InjectKeys, FenceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
-    const InjectOptions fence{.keys_secret = "db", .fence = {.all = true}};
-    const auto is_fenced = [](const Output& out) {
-        return out.settings.routes.at(0).idempotency->on_unknown == config::OnUnknown::kFence;
+TEST(InjectKeys, ExactlyOnceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
+    const InjectOptions exactly_once{.keys_secret = "db", .exactly_once = {.all = true}};
+    const auto is_exactly_once = [](const Output& out) {
+        return out.settings.routes.at(0).idempotency->on_unknown == config::OnUnknown::kExactlyOnce;
     };
-    EXPECT_TRUE(is_fenced(Output(shop(), fence)));
-    EXPECT_TRUE(is_fenced(Output(Output(shop(), fence).text)));
-    EXPECT_FALSE(is_fenced(Output(annotated(shop(), "outrider/exactly-once: 'false'"), fence)));
-    EXPECT_PART(refusal(annotated(shop(), "outrider/exactly-once: false"), fence),
+    EXPECT_TRUE(is_exactly_once(Output(shop(), exactly_once)));
+    EXPECT_TRUE(is_exactly_once(Output(Output(shop(), exactly_once).text)));
+    EXPECT_FALSE(is_exactly_once(Output(annotated(shop(), "outrider/exactly-once: 'false'"), exactly_once)));
+    EXPECT_PART(refusal(annotated(shop(), "outrider/exactly-once: false"), exactly_once),
                 "outrider/exactly-once must be");
-    EXPECT_PART(error_message(inject(shop(), {.fence = {.all = true}})),
+    EXPECT_PART(error_message(inject(shop(), {.exactly_once = {.all = true}})),
                 "--exactly-once requires --keys-secret");
 }
 
@@ -83,8 +83,8 @@ std::string new_route(const std::string& name, const std::string& lines = "clust
            "\n";
 }
 
-InjectOptions with_fence_and_guard(const std::string& file) {
-    InjectOptions options{.keys_secret = "keys", .fence = {.all = true}};
+InjectOptions with_exactly_once_and_guard(const std::string& file) {
+    InjectOptions options{.keys_secret = "keys", .exactly_once = {.all = true}};
     options.leader = true;
     return changing(file, options);
 }
@@ -98,10 +98,10 @@ TEST(InjectChanges, ANewRouteToTheApplicationInheritsKeysAndGuard) {
              "cluster = 'app'\nidempotency.mode = 'request'",
              "ranges = { key = 'query:a', from = { '' = 'app' } }",
              "cluster = 'b'" + second + "['127.0.0.1:8000']", "cluster = 'b'" + second + "['${UPSTREAM}']"}) {
-        const Output out(shop(), with_fence_and_guard(new_route("pay", lines)));
+        const Output out(shop(), with_exactly_once_and_guard(new_route("pay", lines)));
         for (const config::RouteSettings& route : out.settings.routes) {
             EXPECT_EQ(route.idempotency.value().key_namespace, "prod.shop") << lines;
-            EXPECT_EQ(route.idempotency.value().on_unknown, config::OnUnknown::kFence) << lines;
+            EXPECT_EQ(route.idempotency.value().on_unknown, config::OnUnknown::kExactlyOnce) << lines;
             EXPECT_EQ(route.leader_guard, "shop") << lines;
         }
     }
@@ -109,7 +109,7 @@ TEST(InjectChanges, ANewRouteToTheApplicationInheritsKeysAndGuard) {
 
 TEST(InjectChanges, ARouteInheritsOnlyWhatItCanUse) {
     const auto route_with = [](const std::string& lines) {
-        return Output(shop(), with_fence_and_guard(new_route("pay", lines))).settings.routes.at(0);
+        return Output(shop(), with_exactly_once_and_guard(new_route("pay", lines))).settings.routes.at(0);
     };
     for (const char* lines :
          {"cluster = 'app'\nmatch.methods = ['GET']", "cluster = 'app'\nsafe = true", "respond.status = 403",
@@ -120,7 +120,7 @@ TEST(InjectChanges, ARouteInheritsOnlyWhatItCanUse) {
     EXPECT_EQ(route_with("cluster = 'app'\nmatch.methods = ['PUT']").leader_guard, "shop");
     for (const std::string keys : {"{ store = 'keys' }", "{ mode = 'webhook', key = ['json:/id'] }"})
         EXPECT_NE(route_with("cluster = 'app'\nidempotency = " + keys).idempotency.value().on_unknown,
-                  config::OnUnknown::kFence);
+                  config::OnUnknown::kExactlyOnce);
     EXPECT_PART(refusal(shop(), changing(new_route("pay") + "timeout = '0s'")), "`idempotency = false`");
 }
 
@@ -135,16 +135,16 @@ TEST(InjectChanges, ChangedKeysOfAppAreInheritedWithinItsPaths) {
 }
 
 InjectOptions fencing(const std::vector<std::string>& paths) {
-    return {.keys_secret = "db", .fence = {.paths = paths}};
+    return {.keys_secret = "db", .exactly_once = {.paths = paths}};
 }
 
 // Returns each route's name, with its path if the route is exactly-once.
-std::string fences_of(const Output& out) {
+std::string exactly_once_of(const Output& out) {
     std::string text;
     for (const config::RouteSettings& route : out.settings.routes) {
-        const bool is_fenced =
-            route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kFence;
-        text += (text.empty() ? "" : " ") + route.name + (is_fenced ? "=" + route.match.path : "");
+        const bool is_exactly_once =
+            route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce;
+        text += (text.empty() ? "" : " ") + route.name + (is_exactly_once ? "=" + route.match.path : "");
     }
     return text;
 }
@@ -153,11 +153,11 @@ std::string api_route(const std::string& lines) {
     return "[[route]]\nname = 'api'\nlistener = 'inbound'\ncluster = 'app'\n" + lines + "\n";
 }
 
-TEST(InjectFence, TheOptionAndTheAnnotationTakePaths) {
+TEST(InjectExactlyOnce, TheOptionAndTheAnnotationTakePaths) {
     const std::string expected = "exactly-once-1=/pay exactly-once-2=/orders/{id} app";
-    EXPECT_EQ(fences_of(Output(shop(), fencing({"/pay", "/orders/{id}"}))), expected);
+    EXPECT_EQ(exactly_once_of(Output(shop(), fencing({"/pay", "/orders/{id}"}))), expected);
     const Output out(annotated(shop(), "outrider/exactly-once: '/pay /orders/{id}'"), fencing({"/other"}));
-    EXPECT_EQ(fences_of(out), expected);
+    EXPECT_EQ(exactly_once_of(out), expected);
     EXPECT_PART(out.notes, "overrides --exactly-once");
     for (const config::RouteSettings& route : out.settings.routes)
         EXPECT_EQ(route.idempotency.value().key_namespace, "prod.shop");
@@ -167,14 +167,14 @@ TEST(InjectFence, TheOptionAndTheAnnotationTakePaths) {
                 "must be a list of paths");
 }
 
-TEST(InjectFence, OnlyAFenceWithoutPathsGetsAWarning) {
+TEST(InjectExactlyOnce, OnlyAExactlyOnceWithoutPathsGetsAWarning) {
     const Output out(annotated(shop(), "outrider/exactly-once: 'true'"), fencing({}));
-    EXPECT_EQ(fences_of(out), "app=");
+    EXPECT_EQ(exactly_once_of(out), "app=");
     EXPECT_PART(out.notes, "a login form");
     EXPECT_FALSE(Output(shop(), fencing({"/pay"})).says("a login form"));
 }
 
-TEST(InjectFence, APathKeepsTheSettingsOfItsRoute) {
+TEST(InjectExactlyOnce, APathKeepsTheSettingsOfItsRoute) {
     InjectOptions options = fencing({"/api/pay", "/pay"});
     options.leader = true;
     const Output out(
@@ -182,7 +182,7 @@ TEST(InjectFence, APathKeepsTheSettingsOfItsRoute) {
         changing(api_route("match.path_prefix = '/api'\nleader_guard = false") +
                      "[[route]]\nname = 'app'\nidempotency = { namespace = 'n', scope = ['header:X-User'] }",
                  options));
-    ASSERT_EQ(fences_of(out), "exactly-once-1=/api/pay api exactly-once-2=/pay app");
+    ASSERT_EQ(exactly_once_of(out), "exactly-once-1=/api/pay api exactly-once-2=/pay app");
     for (const config::RouteSettings& route : out.settings.routes) {
         EXPECT_EQ(route.idempotency.value().key_namespace, "n");
         EXPECT_EQ(route.idempotency.value().scope.at(0).kind, config::Selector::Kind::kHeader);
@@ -192,7 +192,7 @@ TEST(InjectFence, APathKeepsTheSettingsOfItsRoute) {
     EXPECT_FALSE(out.says("on any replica"));
 }
 
-TEST(InjectFence, ExactlyOnceAppliesOnlyWhereARouteOverlapsThePath) {
+TEST(InjectExactlyOnce, ExactlyOnceAppliesOnlyWhereARouteOverlapsThePath) {
     const std::pair<const char*, const char*> cases[] = {
         {"match.path = '/a/{order}/pay'", "api=/a/{order}/pay app"},
         {"match.path = '/a/7/pay'", "api=/a/7/pay exactly-once-1=/a/{id}/pay app"},
@@ -203,29 +203,29 @@ TEST(InjectFence, ExactlyOnceAppliesOnlyWhereARouteOverlapsThePath) {
         {"match.methods = ['GET']", "api exactly-once-1=/a/{id}/pay app"},
         {"match.path = '/a/{id}/pay/later'", "api exactly-once-1=/a/{id}/pay app"}};
     for (const auto& [match, expected] : cases)
-        EXPECT_EQ(fences_of(Output(shop(), changing(api_route(match), fencing({"/a/{id}/pay"})))), expected);
+        EXPECT_EQ(exactly_once_of(Output(shop(), changing(api_route(match), fencing({"/a/{id}/pay"})))), expected);
 }
 
-TEST(InjectFence, PathNeedsItsOwnRouteIfItsRouteCannotBeExactlyOnce) {
+TEST(InjectExactlyOnce, PathNeedsItsOwnRouteIfItsRouteCannotBeExactlyOnce) {
     for (const std::string line : {"idempotency = false", "rewrite.prefix = '/v2'", "retry.attempts = 2"}) {
         const std::string file = api_route("match.path_prefix = '/pay'\n" + line);
         EXPECT_PART(refusal(shop(), changing(file, fencing({"/pay"}))), "its own route");
-        EXPECT_EQ(fences_of(Output(shop(), changing(new_route("pay") + file, fencing({"/pay"})))),
+        EXPECT_EQ(exactly_once_of(Output(shop(), changing(new_route("pay") + file, fencing({"/pay"})))),
                   "pay=/pay api app");
     }
 }
 
-TEST(InjectFence, AnEarlierRouteWithoutKeysMustNotTakeThePosts) {
+TEST(InjectExactlyOnce, AnEarlierRouteWithoutKeysMustNotTakeThePosts) {
     const std::string file = api_route("match = { path = '/pay', methods = ['POST'] }\nidempotency = false");
     EXPECT_PART(refusal(shop(), changing(file, fencing({"/pay"}))), "no route with idempotency keys");
 }
 
-TEST(InjectFence, ErrorInACopiedRouteNamesTheOriginalLine) {
+TEST(InjectExactlyOnce, ErrorInACopiedRouteNamesTheOriginalLine) {
     const std::string file = "[[route]]\nname = 'app'\ntimeout = 'x'";
     EXPECT_PART(refusal(shop(), changing(file, fencing({"/pay"}))), "shop.toml:3");
 }
 
-TEST(InjectFence, ExactlyOncePathIsNotResent) {
+TEST(InjectExactlyOnce, ExactlyOncePathIsNotResent) {
     const std::string file =
         "[[route]]\nname = 'app'\nidempotency.on_unknown = 'reexecute'\nupstream_deduplicates = true";
     const Output out(shop(), changing(file, fencing({"/pay"})));
@@ -233,7 +233,7 @@ TEST(InjectFence, ExactlyOncePathIsNotResent) {
     EXPECT_TRUE(out.settings.routes.at(1).upstream_deduplicates);
 }
 
-TEST(InjectFence, EditedFileMustMakeEachPathExactlyOnce) {
+TEST(InjectExactlyOnce, EditedFileMustMakeEachPathExactlyOnce) {
     std::string text = Output(shop(), fencing({"/pay"})).text;
     text.insert(text.find("exactly-once-1"), "my-");
     EXPECT_EQ(refusal_without_options(text), "");
@@ -272,8 +272,8 @@ TEST(InjectChanges, ARoutesOwnSourceOfKeysReplacesThatOfApp) {
 TEST(InjectChanges, RouteWithItsOwnStoreReportsMissingSettings) {
     const std::string file =
         "[[route]]\nname = 'app'\nidempotency.scope = ['credentials', 'header:X-Payer']\n" + new_route("pay");
-    EXPECT_FALSE(Output(shop(), with_fence_and_guard(file)).says("does not inherit"));
-    const Output out(shop(), with_fence_and_guard(file + "idempotency.store = 'keys'"));
+    EXPECT_FALSE(Output(shop(), with_exactly_once_and_guard(file)).says("does not inherit"));
+    const Output out(shop(), with_exactly_once_and_guard(file + "idempotency.store = 'keys'"));
     EXPECT_PART(out.notes, "route pay does not inherit `exactly-once`");
     EXPECT_PART(out.notes, "route pay does not inherit `scope`");
     const std::string other_scope = "idempotency.scope = ['credentials', 'header:X-Region']";
@@ -290,8 +290,8 @@ TEST(InjectChanges, FalseOptsOutWithoutAWarning) {
     const std::string off = "idempotency = false\nleader_guard = false\n";
     const std::string app = "[[route]]\nname = 'app'\n" + off;
     const std::string unnamed = replaced(new_route("log"), "name = 'log'", "") + off;
-    const Output out(Output(shop(), with_fence_and_guard("")).text,
-                     with_fence_and_guard(unnamed + new_route("pay") + app));
+    const Output out(Output(shop(), with_exactly_once_and_guard("")).text,
+                     with_exactly_once_and_guard(unnamed + new_route("pay") + app));
     for (const config::RouteSettings& route : out.settings.routes) {
         EXPECT_EQ(route.idempotency.has_value(), route.name == "pay");
         EXPECT_EQ(route.leader_guard == "shop", route.name == "pay");
@@ -306,7 +306,7 @@ TEST(InjectChanges, FalseOptsOutWithoutAWarning) {
 TEST(InjectChanges, RoutesKeepTheirOrderAndScrapesStayInThePod) {
     const std::string file = new_route("z") + new_route("app") + new_route("a") +
                              replaced(new_route("rest"), "match.path = '/rest'", "");
-    const Output out(annotated(shop(), "prometheus.io/scrape: 'true'"), with_fence_and_guard(file));
+    const Output out(annotated(shop(), "prometheus.io/scrape: 'true'"), with_exactly_once_and_guard(file));
     std::string names;
     for (const config::RouteSettings& route : out.settings.routes)
         names += route.name + " ";

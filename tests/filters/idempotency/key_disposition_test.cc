@@ -15,7 +15,7 @@ using enum OwnerEvent;
 using enum KeyPolicy;
 using State = KeyDisposition::State;
 
-constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kReexecute, kFence, kDeduplicated, kWebhook, kContent};
+constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kReexecute, kExactlyOnce, kDeduplicated, kWebhook, kContent};
 
 struct Case {
     OwnerEvent event;
@@ -103,7 +103,7 @@ TEST(KeyDisposition, EachEndDecidesAndOnlyStreamsAreClosed) {
 }
 
 TEST(KeyDisposition, ARedirectBindsOnlyItsOwnCredentialsIfAMarkCanOverruleThat) {
-    EXPECT_TRUE(disposition_of(kEnd, {.status = 302}, kFence)->rejected);
+    EXPECT_TRUE(disposition_of(kEnd, {.status = 302}, kExactlyOnce)->rejected);
     EXPECT_EQ(disposition_of(kEnd, {.status = 302}, kAtMostOnce),
               (KeyDisposition{.state = State::kDone, .replay = KeyDisposition::Replay::kResponse, .status = 302}));
 }

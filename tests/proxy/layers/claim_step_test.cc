@@ -13,7 +13,7 @@ TEST(ClaimStep, ARefusalIsFinalOnlyIfTheOwnerCannotReport) {
         const ClaimResult results[] = {OutcomeUnknown{UnknownReason::kLeasePassed, {}, may_report},
                                        Conflict{ConflictReason::kDoneNotReplayable, 0, may_report}};
         for (const ClaimResult& result : results) {
-            const ClaimStep step = step_after_claim(result, kFence, config::OnStoreError::kForward, {});
+            const ClaimStep step = step_after_claim(result, kExactlyOnce, config::OnStoreError::kForward, {});
             EXPECT_EQ(problem_for(std::get<RefuseKey>(step).failed.failure).retry_after, may_report);
         }
     }
@@ -26,7 +26,7 @@ TEST(ClaimStep, AnUnknownOutcomeBlamesTheMarkOnlyOnExactlyOnceRoutes) {
 }
 
 TEST(ClaimStep, OnlyASettingForwardsARequestWithoutItsStore) {
-    for (const KeyPolicy policy : {kAtMostOnce, kReexecute, kFence, kDeduplicated, kWebhook, kContent}) {
+    for (const KeyPolicy policy : {kAtMostOnce, kReexecute, kExactlyOnce, kDeduplicated, kWebhook, kContent}) {
         for (const auto setting : {config::OnStoreError::kReject, config::OnStoreError::kForward}) {
             const ClaimStep step = step_after_claim(idempotency::StoreFailed{}, policy, setting, {});
             EXPECT_EQ(std::holds_alternative<ForwardUnprotected>(step),

@@ -39,7 +39,7 @@ enum : std::uint8_t {
     kResult,
     kGeneration,
     kReexecution,
-    kFence,
+    kExactlyOnce,
     kCause,
     kExpiresIn,
     kStatus,
@@ -64,7 +64,7 @@ constexpr const char* kClaimSql =
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
 // The template of an exclusive key travels in a setting, so that this statement also works with the schema of
 // 0.9. The setting lasts for the whole batch, so each claim on an exactly-once route must overwrite it.
-constexpr const char* kClaimFencedSql =
+constexpr const char* kClaimExactlyOnceSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, "
     "CASE WHEN set_config('outrider.exclusive_template', encode($13, 'hex'), true) IS NOT NULL "
@@ -80,7 +80,7 @@ constexpr const char* kSettleSql =
 // clause turns on flushing for the whole batch, at the level that Flush::kYes would use. A NULL restores the
 // database's own setting. This is the only statement that cannot list its columns, because the schema of
 // version 0.5 returns only the first one.
-constexpr const char* kSettleFencedSql =
+constexpr const char* kSettleExactlyOnceSql =
     "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
     "$15) "
     "AS settled (result) WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
@@ -97,7 +97,7 @@ std::string_view sql_name_of(OnLostOwner policy) {
             return "deduplicated";
         case OnLostOwner::kRelease:
             return "release";
-        case OnLostOwner::kFence:
+        case OnLostOwner::kExactlyOnce:
             return "fence";
     }
     return {};
@@ -141,10 +141,10 @@ KeyView view_of(const Row& row) {
 
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
-    // With kFence, a claim needs no flush. If a crash loses the claim, the service's call of outrider.mark()
+    // With kExactlyOnce, a claim needs no flush. If a crash loses the claim, the service's call of outrider.mark()
     // fails, and so does its transaction. If that transaction commits, it flushes the claim too.
-    const bool fenced = claim.policy.on_lost_owner == OnLostOwner::kFence;
-    Statement statement = fenced ? Statement(kClaimFencedSql, Flush::kNo)
+    const bool exactly_once = claim.policy.on_lost_owner == OnLostOwner::kExactlyOnce;
+    Statement statement = exactly_once ? Statement(kClaimExactlyOnceSql, Flush::kNo)
                                  : Statement(request.end_user ? kClaimContentSql : kClaimSql, Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
@@ -152,7 +152,7 @@ Statement call_claim(const Claim& claim) {
     statement.bytes(sql_name_of(claim.policy.on_lost_owner));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
-    if (fenced) statement.bytes(request.exclusive_template);
+    if (exactly_once) statement.bytes(request.exclusive_template);
     if (request.end_user) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
     return statement;
 }
@@ -166,7 +166,7 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     if (result == "claimed") {
         return Claimed{.generation = {row.number(claim_column::kGeneration)},
                        .reexecution = row.boolean(claim_column::kReexecution),
-                       .fence = std::string(row.bytes(claim_column::kFence))};
+                       .exactly_once = std::string(row.bytes(claim_column::kExactlyOnce))};
     }
     if (result == "in_flight") return InFlight{.key = key};
     if (result == "busy") return InFlight{.key = key, .only_locked = true};
@@ -207,7 +207,7 @@ Statement call_settle(const Settlement& settlement) {
     const auto* const completed = std::get_if<Completed>(&settlement.report);
     const Completion completion = completed != nullptr ? completed->completion : Completion{};
 
-    Statement statement = policy.on_lost_owner == OnLostOwner::kFence ? Statement(kSettleFencedSql)
+    Statement statement = policy.on_lost_owner == OnLostOwner::kExactlyOnce ? Statement(kSettleExactlyOnceSql)
                                                                       : Statement(kSettleSql, Flush::kYes);
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)

@@ -57,7 +57,7 @@ struct CommandFailed {
 struct Claimed {
     Generation generation;  // not 0
     bool reexecution = false;
-    std::string fence{};  // see Forward::fence
+    std::string exactly_once{};  // see Forward::fence
 };
 
 // Another request is in flight, so this one must wait. This is also the reply if another transaction has
@@ -161,7 +161,7 @@ class Backend {
 
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
     // A completion for a claim that the server has lost is stored if the key is absent or has only another
-    // claim's rejection, except under kFence and for a person's key.
+    // claim's rejection, except under kExactlyOnce and for a person's key.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
     // Records that `person`, a sender under content-based deduplication, sent a write that claims no key; see

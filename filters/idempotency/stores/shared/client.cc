@@ -139,7 +139,7 @@ void SharedClient::on_claimed(Command& command, const ClaimReply& reply) {
     deliver(*pending, Forward{.owner = owner,
                               .attempt_end = attempt_end,
                               .reexecution = granted.reexecution,
-                              .fence = granted.fence});
+                              .exactly_once = granted.exactly_once});
     if (command.is_poll) duplicates_->on_poll_reply(pending, reply);
 }
 

@@ -8,7 +8,7 @@ import pytest
 from harness import toml_table
 from harness.idempotency.keyed import assert_replay, fresh_key, post, problem_of
 from harness.idempotency.postgres import MISSING, Postgres
-from harness.payments.frameworks import FencedSidecar
+from harness.payments.frameworks import ExactlyOnceSidecar
 from harness.recipe_text import Section
 from harness.sidecar import Sidecar, cluster, run
 from harness.traffic.resilience import closes
@@ -35,8 +35,8 @@ def print_config(*options):
     ("--exactly-once /a --exactly-once /b", ["/a", "/b"])])
 def test_the_option_takes_paths_and_warns_without_one(options, expected):
     result = print_config(*options.split())
-    fenced = [one for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]
-    assert [one["match"]["path"] if "match" in one else "all" for one in fenced] == expected
+    is_exactly_once = [one for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]
+    assert [one["match"]["path"] if "match" in one else "all" for one in is_exactly_once] == expected
     assert ("warning: --exactly-once true applies to every POST" in result.stderr) == (expected == ["all"])
 
 
@@ -49,7 +49,7 @@ def test_a_wrong_path_never_means_all_paths(values):
 
 def test_paths_next_to_an_exactly_once_path_stay_at_most_once(postgres):
     with (ScriptedUpstream() as app,
-          FencedSidecar(app, postgres, ["--exactly-once", "/pay", "/orders/{id}/refund"]) as sidecar):
+          ExactlyOnceSidecar(app, postgres, ["--exactly-once", "/pay", "/orders/{id}/refund"]) as sidecar):
         for path in "/pay", "/pay?now", "/Pay/", "/orders/7/refund":
             problem_of(post(sidecar, None, path), 400, "missing")
         for path in "/login", "/pay/later", "/payments", "/pay.json", "/orders/7":
@@ -70,7 +70,7 @@ def test_key_is_found_at_each_step_of_switching_to_exactly_once(postgres):
     key, responses = fresh_key(), []
     with ScriptedUpstream(book) as app:
         for options in ["--exactly-once", "true"], [], ["--exactly-once", "/pay"]:
-            with FencedSidecar(app, postgres, options) as sidecar:
+            with ExactlyOnceSidecar(app, postgres, options) as sidecar:
                 responses.append(post(sidecar, key))
     for later in responses[1:]:
         assert_replay(later, responses[0])
@@ -79,7 +79,7 @@ def test_key_is_found_at_each_step_of_switching_to_exactly_once(postgres):
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
 def test_another_write_with_a_key_runs_at_most_once_without_a_claim(postgres, method):
     key, cut = fresh_key(), fresh_key()
-    with ScriptedUpstream() as app, FencedSidecar(app, postgres) as sidecar:
+    with ScriptedUpstream() as app, ExactlyOnceSidecar(app, postgres) as sidecar:
         assert post(sidecar, None, method=method).status == 200
         first = post(sidecar, key, "/Pay/", method=method)
         assert_replay(post(sidecar, key, "/Pay/", method=method), first)
@@ -93,7 +93,7 @@ def test_another_write_with_a_key_runs_at_most_once_without_a_claim(postgres, me
 
 
 @contextlib.contextmanager
-def fenced_in_a_file(postgres, setting=""):
+def exactly_once_in_a_file(postgres, setting=""):
     lines = "".join(re.findall(r"^    (.*\n)", RECIPE.text, re.M)) + setting + "\n"
     store = toml_table("[store.db]", {"url": postgres.url(), "operation_timeout": "10s"})
     store += toml_table("[node]", {"service": "shop"})
@@ -104,14 +104,14 @@ def fenced_in_a_file(postgres, setting=""):
 @pytest.mark.parametrize("method", ["POST", "PUT"])
 def test_the_guides_route_gives_its_methods_a_claim(postgres, method):
     (with_put,) = RECIPE.settings
-    with fenced_in_a_file(postgres, with_put if method == "PUT" else "") as (sidecar, app):
+    with exactly_once_in_a_file(postgres, with_put if method == "PUT" else "") as (sidecar, app):
         problem_of(post(sidecar, None, method=method), 400, "missing")
         post(sidecar, fresh_key(), method=method)
         assert app.heads[0].one("outrider-claim")
 
 
 def test_a_key_that_names_the_resource_blocks_no_update(postgres):
-    with fenced_in_a_file(postgres, 'header = "X-Order"') as (sidecar, _):
+    with exactly_once_in_a_file(postgres, 'header = "X-Order"') as (sidecar, _):
         for body in b"one", b"two":
             assert post(sidecar, method="PUT", body=body, fields=[("X-Order", "7")]).status == 200
 

@@ -26,7 +26,7 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/marks.md"
-FENCE = {"store": "db", "on_unknown": "exactly-once"}
+EXACTLY_ONCE = {"store": "db", "on_unknown": "exactly-once"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'
 RECEIPT = '{"paid": "5 €"}'
@@ -45,7 +45,7 @@ def serve(postgres):
     """Provides a function that configures the shared sidecar with an exactly-once route to a port."""
     store = toml_table("[store.db]", {"kind": "postgres", "url": postgres.url(), "operation_timeout": "10s"})
 
-    def reload(port, more="", idempotency=FENCE, **keys):
+    def reload(port, more="", idempotency=EXACTLY_ONCE, **keys):
         postgres.sql("DELETE FROM payments")
         if idempotency:
             keys["idempotency"] = idempotency
@@ -53,7 +53,7 @@ def serve(postgres):
         assert code == 200, result
         return sidecar
 
-    with Sidecar(route(cluster="app", idempotency=FENCE) + cluster("app", 1) + store,
+    with Sidecar(route(cluster="app", idempotency=EXACTLY_ONCE) + cluster("app", 1) + store,
                  inbound={"trust_forwarded": True}) as sidecar:
         yield reload
 
@@ -141,7 +141,7 @@ def test_example_commits_once_when_killed_before_its_mark(postgres, serve, langu
         # No sidecar records an outcome for this claim, so a stored response can only come from the mark.
         with contextlib.closing(postgres.connect("sidecar")) as connection:
             lost = Key(connection, "fence")
-            fields = [("Outrider-Claim", lost.claim(lease=0).fence)]
+            fields = [("Outrider-Claim", lost.claim(lease=0).exactly_once)]
             assert post(sidecar, body=PAYMENT, fields=fields, port=example.port).body == lost.claim().body
 
 
@@ -209,11 +209,11 @@ def test_an_early_mark_raises_an_alert_and_only_a_2xx_makes_its_key_done(postgre
 
 
 @pytest.mark.needs("curl")
-@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE],
+@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, EXACTLY_ONCE],
                          ids=["plain", "reject", "exactly-once"])
 def test_no_upstream_gets_a_clients_claim(postgres, serve, idempotency):
-    fenced = idempotency is FENCE
-    with ScriptedUpstream(books(postgres, status(201)) if fenced else status(201)) as upstream:
+    is_exactly_once = idempotency is EXACTLY_ONCE
+    with ScriptedUpstream(books(postgres, status(201)) if is_exactly_once else status(201)) as upstream:
         sidecar = serve(upstream.port, "", idempotency)
         with sidecar.client() as client:
             for fields in (FORGED, [("Connection", "Outrider-Claim")]):
@@ -224,7 +224,7 @@ def test_no_upstream_gets_a_clients_claim(postgres, serve, idempotency):
         options = [f"-H{name}: {value}" for name, value in [*FORGED, ("Idempotency-Key", fresh_key())]]
         subprocess.run(["curl", "-fsS", "--noproxy", "*", "--http2-prior-knowledge", "-d", "x", *options,
                         f"http://127.0.0.1:{sidecar.port}/"], check=True, stdout=subprocess.DEVNULL)
-        assert [len(claims_of(request)) for request in upstream.requests] == [int(fenced)] * 3
+        assert [len(claims_of(request)) for request in upstream.requests] == [int(is_exactly_once)] * 3
 
 
 def test_a_batch_carries_no_claim(serve):
@@ -242,7 +242,7 @@ def test_a_stream_that_is_closed_before_its_mark_is_executed_again(serve):
         exchange.connection.wait_closed(DEADLINE)
 
     with ScriptedUpstream(Turns(streams, status(400))) as app:
-        sidecar, key = serve(app.port, idempotency={**FENCE, "max_response": "1KiB"}), fresh_key()
+        sidecar, key = serve(app.port, idempotency={**EXACTLY_ONCE, "max_response": "1KiB"}), fresh_key()
         with posted(sidecar, key) as client:
             client.wire.response_head()
             client.reset()
@@ -328,7 +328,7 @@ def test_stored_response_cannot_make_the_mark_fail(postgres, serve, code, size, 
 def test_an_early_mark_stores_no_response(postgres):
     with contextlib.closing(postgres.connect("sidecar")) as connection:
         key = Key(connection, "fence")
-        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).fence, RECEIPT, user="app")
+        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).exactly_once, RECEIPT, user="app")
         assert (key.view().state, key.view().replayable) == ("unknown", False)
 
 
@@ -346,7 +346,7 @@ def test_the_mark_of_a_grpc_call_stores_no_response(postgres, serve):
 # ---- the end of the handler's transaction ------------------------------------------------------------------
 
 
-def fenced_sidecar(postgres, script):
+def exactly_once_sidecar(postgres, script):
     return sidecar_on(postgres.url(), script, {"on_unknown": "exactly-once"})
 
 
@@ -360,7 +360,7 @@ def test_a_2xx_waits_for_its_open_mark_and_a_rollback_makes_it_unknown(postgres,
             clock.sleep(0.1)
             query(db, end)
 
-    with fenced_sidecar(postgres, responds_first) as sidecar:
+    with exactly_once_sidecar(postgres, responds_first) as sidecar:
         key = fresh_key()
         first, retry = post(sidecar, key), post(sidecar, key)
         assert len(sidecar.app.heads) == 1
@@ -411,7 +411,7 @@ def test_a_changed_retry_is_recognized_in_another_spelling_of_its_path(postgres,
 def test_callers_may_share_a_uuid_with_a_suffix_or_in_another_scope(postgres, serve):
     key, statuses = str(uuid.uuid4()), []
     with ScriptedUpstream(books(postgres, status(201))) as upstream:
-        sidecar = serve(upstream.port, idempotency={**FENCE, "scope": ["credentials", "header:X-Shop"]})
+        sidecar = serve(upstream.port, idempotency={**EXACTLY_ONCE, "scope": ["credentials", "header:X-Shop"]})
         for number, (suffix, shop) in enumerate([("", "a"), ("-1", "a"), ("-1", "a"), ("", "b"), ("", "b")]):
             request = changed_request(number)
             request["fields"].append(("X-Shop", shop))

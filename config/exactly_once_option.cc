@@ -1,4 +1,4 @@
-#include "config/fence_option.h"
+#include "config/exactly_once_option.h"
 
 #include <cstddef>
 
@@ -14,7 +14,7 @@ namespace {
 
 // Rejects a comma-separated list or another router's pattern syntax, which would match no request. A handler
 // skips its mark if the request has no claim, so the mistake would otherwise go unnoticed until a crash.
-Result<void> check_fenced_path(std::string_view path) {
+Result<void> check_exactly_once_path(std::string_view path) {
     if (const Result<std::string> valid = parse_path(path); !valid) return valid.error();
     if (path.find(',') != std::string_view::npos)
         return Error{in_quotes(path) + " contains a comma; separate paths with spaces"};
@@ -32,28 +32,28 @@ Result<void> check_fenced_path(std::string_view path) {
 
 }  // namespace
 
-Result<FenceOption> parse_fence_option(const std::vector<std::string>& words) {
-    FenceOption fence;
+Result<ExactlyOnceOption> parse_exactly_once_option(const std::vector<std::string>& words) {
+    ExactlyOnceOption exactly_once;
     for (const std::string& word : words) {
         if (word.empty()) return Error{"specify a path such as /pay, or true for all paths"};
         if (word == "true" || word == "false") {
             if (words.size() > 1)
                 return Error{"true or false must be used alone; list only paths, such as /pay"};
-            return FenceOption{.all = word == "true"};
+            return ExactlyOnceOption{.all = word == "true"};
         }
-        if (const Result<void> valid = check_fenced_path(word); !valid) return valid.error();
-        if (!contains(fence.paths, word)) fence.paths.push_back(word);
+        if (const Result<void> valid = check_exactly_once_path(word); !valid) return valid.error();
+        if (!contains(exactly_once.paths, word)) exactly_once.paths.push_back(word);
     }
-    return fence;
+    return exactly_once;
 }
 
-std::string fenced_routes(const FenceOption& fence, std::string_view more_lines,
+std::string exactly_once_routes(const ExactlyOnceOption& exactly_once, std::string_view more_lines,
                           const std::vector<std::string>& key_settings) {
     std::string text;
-    for (std::size_t i = 0; i < fence.paths.size(); ++i) {
+    for (std::size_t i = 0; i < exactly_once.paths.size(); ++i) {
         text += "\n[[route]]\nname     = \"exactly-once-" + std::to_string(i + 1) + "\"\n";
         text += "listener = \"inbound\"\ncluster  = \"app\"\n";
-        text += "match    = { path = " + string_literal(fence.paths[i]) + " }\n";
+        text += "match    = { path = " + string_literal(exactly_once.paths[i]) + " }\n";
         text += more_lines;
         text += "idempotency = { store = \"keys\", on_unknown = \"exactly-once\"";
         for (const std::string& setting : key_settings)
