@@ -275,7 +275,7 @@ void CommandLine::add_run() {
                     "Header that carries the idempotency key (default Idempotency-Key)")
         ->needs(keys)
         ->check(check_not_empty);
-    run->add_option("--key-ttl", shorthand_.key_window,
+    run->add_option("--key-ttl", shorthand_.key_ttl,
                     "How long idempotency keys are kept, such as 7d (default 24h)")
         ->needs(keys)
         ->check(check_not_empty);

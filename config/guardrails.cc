@@ -166,7 +166,7 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     // alert recommends changing "exactly-once" to "reject".
     if (contains(before.methods, method) && !contains(after.methods, method))
         return "loses the stored idempotency keys of one of its methods";
-    if (after.key_window() < before.key_window())
+    if (after.key_ttl() < before.key_ttl())
         return "expires its idempotency keys sooner, because its TTL is shorter";
     if (after.on_unknown == OnUnknown::kReexecute && before.on_unknown != after.on_unknown)
         return "no longer blocks retries after an unknown outcome, because on_unknown is \"reexecute\"";

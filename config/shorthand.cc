@@ -172,14 +172,14 @@ Result<std::vector<std::string>> key_settings_for(const Shorthand& options) {
         if (!header) return header.error().with_context("--key-header");
         settings.push_back("header = " + string_literal(*header));
     }
-    if (!options.key_window.empty()) {
-        const Result<Duration> window = parse_duration(options.key_window);
-        if (!window) return window.error().with_context("--key-ttl");
-        if (*window < kKeyWindowRange.min || *window > kKeyWindowRange.max) {
-            return Error{"--key-ttl: must be between " + outrider::to_string(kKeyWindowRange.min) + " and " +
-                         outrider::to_string(kKeyWindowRange.max)};
+    if (!options.key_ttl.empty()) {
+        const Result<Duration> ttl = parse_duration(options.key_ttl);
+        if (!ttl) return ttl.error().with_context("--key-ttl");
+        if (*ttl < kKeyTtlRange.min || *ttl > kKeyTtlRange.max) {
+            return Error{"--key-ttl: must be between " + outrider::to_string(kKeyTtlRange.min) + " and " +
+                         outrider::to_string(kKeyTtlRange.max)};
         }
-        settings.push_back("ttl = " + string_literal(outrider::to_string(*window)));
+        settings.push_back("ttl = " + string_literal(outrider::to_string(*ttl)));
     }
     return settings;
 }

@@ -161,7 +161,7 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
             "cookies",
             "SESSION_COOKIE is a placeholder; replace it with the name of your service's session cookie");
 
-    if (!table.has("ttl")) settings.window = 10s;
+    if (!table.has("ttl")) settings.ttl = 10s;
     // A browser does not retry after a 409, so a duplicate waits for the longest time that
     // this setting allows.
     if (!table.has("wait_timeout")) settings.wait_timeout = 5min;

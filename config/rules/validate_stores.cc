@@ -149,9 +149,9 @@ class RouteWarnings {
                                                     ", so a waiting request gets 504 instead of 409");
         }
         const Duration lifetime_min = route_.timeout_or_default() + kLateResponseTime;
-        if (keys.key_window() < lifetime_min) {
+        if (keys.key_ttl() < lifetime_min) {
             warning("idempotency.ttl", "idempotency keys are kept for " + outrider::to_string(lifetime_min) +
-                                           " instead of " + outrider::to_string(keys.key_window()) +
+                                           " instead of " + outrider::to_string(keys.key_ttl()) +
                                            ", because a key lives for at least the route's timeout (" +
                                            timeout + " plus " + outrider::to_string(kLateResponseTime));
         }

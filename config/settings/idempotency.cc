@@ -94,7 +94,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
              "duplicates](../explanations/request-comparison.md), such as a client's attempt counter. Your "
              "service still receives them. Credentials, `Host` and `Content-Type` cannot be ignored."});
     v.field(
-        "ttl", s.window, kKeyWindowRange,
+        "ttl", s.ttl, kKeyTtlRange,
         {.doc =
              "The TTL of an idempotency key: how long after the first request it expires. Set it longer than "
              "any client keeps retrying, because a later retry is executed again. Memory and disk use grow "

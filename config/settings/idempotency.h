@@ -29,8 +29,8 @@ enum class OnStoreError : std::uint8_t { kReject, kForward };
 enum class OnUnknown : std::uint8_t { kReject, kReexecute, kExactlyOnce };
 
 // A key that a client sends is remembered for this long by default.
-inline constexpr Duration kKeyWindow = 24h;
-inline constexpr Range<Duration> kKeyWindowRange{1s, 30 * 24h};
+inline constexpr Duration kKeyTtl = 24h;
+inline constexpr Range<Duration> kKeyTtlRange{1s, 30 * 24h};
 
 // Suggested routes have this name in `cookies`, and the user must replace it.
 inline constexpr const char* kCookiePlaceholder = "SESSION_COOKIE";
@@ -47,7 +47,7 @@ struct IdempotencySettings {
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
     std::vector<std::string> cookies;
     std::vector<std::string> ignore_headers;
-    Duration window = kKeyWindow;
+    Duration ttl = kKeyTtl;
     std::string store;
 
     // Holds the key `namespace`. default_namespaces() in config/rules/validate.h supplies its default.
@@ -79,7 +79,7 @@ struct IdempotencySettings {
 
     // Returns how long a key that a client has sent is remembered. With mode = "content", `window` is short,
     // because it is meant for requests without a key.
-    Duration key_window() const { return content() ? std::max(window, kKeyWindow) : window; }
+    Duration key_ttl() const { return content() ? std::max(ttl, kKeyTtl) : ttl; }
 
     // Returns whether the key is one header that must follow the syntax of Idempotency-Key. Any other key is
     // taken as opaque bytes.

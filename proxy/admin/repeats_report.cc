@@ -180,7 +180,7 @@ std::string use_content_mode(config::RouteSettings& route) {
     config::IdempotencySettings& keys = *route.idempotency;
     keys.mode = config::KeyMode::kContent;
     // write_route() omits this default value, so the short default window of mode = "content" will apply.
-    keys.window = config::kKeyWindow;
+    keys.ttl = config::kKeyTtl;
     std::string advice =
         fmt::format(" Do this only if two identical POST requests to {} always mean a single operation.",
                     route.match.path);
@@ -328,7 +328,7 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     const bool by_content = content_mode_helps(present, row);
     if (!by_content && (present.idempotency || row.repeats_with_key == 0))
         return {advice_without_lines(present, row)};
-    if (present.idempotency && present.idempotency->window > config::kKeyWindow)
+    if (present.idempotency && present.idempotency->ttl > config::kKeyTtl)
         return {
             "mode = \"content\" would block these duplicates, but would reduce the TTL of this route's keys "
             "to 24 hours."};

@@ -35,13 +35,13 @@ inline idempotency::IdempotencyPolicy claim_terms(const config::RouteSettings& r
                                                   idempotency::KeyPolicy policy) {
     const config::IdempotencySettings& keys = *route.idempotency;
     const bool from_content = policy == idempotency::KeyPolicy::kContent;
-    return {.window = from_content ? keys.window : keys.key_window(),
+    return {.ttl = from_content ? keys.ttl : keys.key_ttl(),
             .attempt = route.timeout_or_default() + config::kLateResponseTime,
             .lease = rules_of(policy).lease,
             .in_flight = keys.in_flight,
             .wait_timeout = std::min(keys.wait_timeout, route.timeout_or_default()),
             .on_lost_owner = rules_of(policy).on_lost_owner,
-            .window_from_response = from_content};
+            .ttl_from_response = from_content};
 }
 
 }  // namespace outrider::proxy

@@ -135,7 +135,7 @@ bool Request::end_observation() {
         .declined = !ending.error && declines_request(status),
         .began = began,
         .ended = loop().now()};
-    if (seen.content_mode) seen.window = context.idempotency_settings()->window;
+    if (seen.content_mode) seen.ttl = context.idempotency_settings()->ttl;
     const bool known_key = context.key != nullptr && !context.key->from_content;
     const std::string_view key_header = known_key_header(head());
     std::string_view key;

@@ -124,8 +124,8 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
         return {};
     }
 
-    EqualRequests earlier{.in_window = request.key || request.began <= seen->ended + request.window};
-    earlier.succeeded = earlier.in_window && seen->succeeded != 0;
+    EqualRequests earlier{.in_ttl = request.key || request.began <= seen->ended + request.ttl};
+    earlier.succeeded = earlier.in_ttl && seen->succeeded != 0;
     earlier.ended = request.began >= seen->ended;
     earlier.failed = seen->failed != 0 && !earlier.succeeded;
     if (request.declined) return earlier;
@@ -165,7 +165,7 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
     // Two workers may update the two tables in opposite orders, so an identical request is reported only by
     // find_equal().
     if (earlier.whole == latest.whole) return std::nullopt;
-    if (request.began > earlier.ended + request.window) return std::nullopt;
+    if (request.began > earlier.ended + request.ttl) return std::nullopt;
     if (is_anonymous && earlier.fields != latest.fields) return std::nullopt;
     return earlier;
 }
@@ -212,14 +212,14 @@ bool RepeatObserver::record(const ObservedRequest& request) {
     ++row.requests;
     if (request.stopped) ++row.stopped;
     if (equal.series == kSeriesMin) ++row.in_series;
-    if (!equal.in_window && !similar) return false;
-    if (!equal.in_window && request.key) {
+    if (!equal.in_ttl && !similar) return false;
+    if (!equal.in_ttl && request.key) {
         ++row.under_new_key;
         return false;
     }
 
     ++row.repeats;
-    if (request.succeeded && (equal.in_window ? equal.succeeded : similar->succeeded)) ++row.both_succeeded;
+    if (request.succeeded && (equal.in_ttl ? equal.succeeded : similar->succeeded)) ++row.both_succeeded;
     // These searches are costly. They only serve the suggested configuration, which a polled path
     // does not get.
     if (row.repeats <= kManyRepeats || !row.is_polled()) {
@@ -234,7 +234,7 @@ bool RepeatObserver::record(const ObservedRequest& request) {
             row.unused_key_header = request.unused_key_header;
             if (!equal.failed) ++row.unprotected_retries;
         }
-    } else if (equal.in_window) {
+    } else if (equal.in_ttl) {
         ++row.keyless_repeats[static_cast<std::size_t>(reason)];
     } else {
         ++row.keyless_repeats[static_cast<std::size_t>(PassReason::kFieldDiffers)];

@@ -100,7 +100,7 @@ struct ObservedRequest {
 
     // A request without a key counts as a duplicate if it begins at most this long after an identical request
     // has ended.
-    Duration window = std::chrono::seconds(10);
+    Duration ttl = std::chrono::seconds(10);
 };
 
 // Holds the counts for one route, method and folded path (folded_path.h).
@@ -222,7 +222,7 @@ class RepeatObserver {
 
     // Describes the earlier requests that have the same digest as a new request.
     struct EqualRequests {
-        bool in_window = false;
+        bool in_ttl = false;
         bool succeeded = false;
 
         // This is true if the last equal request had ended before the new request began.

@@ -54,7 +54,7 @@ TEST(Deprecated, OldSpellingMeansTheSameWithOneWarning) {
                       with_cluster("pipelining = { depth = 8 }"), "write [cluster.pipelining]");
 }
 
-TEST(Deprecated, WindowOverridesTheDefaultOfContentMode) {
+TEST(Deprecated, TtlOverridesTheDefaultOfContentMode) {
     const std::string content = "mode = 'content', cookies = ['session'], ";
     expect_equivalent(keyed(content + "window = '1h'"), keyed(content + "ttl = '1h'"), "write 'ttl'");
 }
@@ -93,7 +93,7 @@ TEST(Deprecated, OldNamesAreNeverSuggested) {
     EXPECT_THAT(lines_of(parse_text(keyed("windo = '1h'"))), Not(Contains(HasSubstr("window"))));
 }
 
-TEST(Deprecated, HeadersMayBeNamedWindowAndTtl) {
+TEST(Deprecated, HeadersMayBeNamedTtlAndTtl) {
     const std::string file = file_with_route("cluster = 'app'\nmatch.headers = { window = '1', ttl = '2' }");
     EXPECT_THAT(lines_of(parse_text(file)), IsEmpty());
 }

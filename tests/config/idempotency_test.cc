@@ -54,7 +54,7 @@ TEST(ConfigIdempotency, OnlyAStoreIsRequiredAndTheRestHasDefaults) {
     EXPECT_EQ(idempotency_of(keyed("")), expected);
     EXPECT_THAT(expected.key, ElementsAre(Selector{Selector::Kind::kHeader, "Idempotency-Key"}));
     EXPECT_EQ(expected.methods, (std::vector<std::string>{"POST", "PATCH"}));
-    EXPECT_EQ(expected.window, Duration(24h));
+    EXPECT_EQ(expected.ttl, Duration(24h));
     EXPECT_EQ(expected.wait_timeout, Duration(10s));
     EXPECT_FALSE(expected.require);
     const LoadResult plain = parse_text(smallest_file());
@@ -88,7 +88,7 @@ policy_url = "https://api.example/keys#retry"
                       {Selector::Kind::kHeader, "X-User"},
                       {Selector::Kind::kQuery, "tenant"},
                       {Selector::Kind::kSource}};
-    expected.window = 30 * 24h;
+    expected.ttl = 30 * 24h;
     expected.store = "s";
     expected.wait_timeout = 5min;
     expected.max_request = Bytes{16 << 20};
@@ -229,10 +229,10 @@ TEST(ConfigIdempotency, ContentModeNeedsAPath) {
 TEST(ConfigIdempotency, ShortContentModeTtlDoesNotAffectClientKeys) {
     const std::string file = by_content(R"(cookies = ["s"])");
     const IdempotencySettings s = idempotency_of(file);
-    EXPECT_EQ(s.window, Duration(10s));
-    EXPECT_EQ(s.key_window(), Duration(24h));
+    EXPECT_EQ(s.ttl, Duration(10s));
+    EXPECT_EQ(s.key_ttl(), Duration(24h));
     EXPECT_EQ(s.wait_timeout, Duration(5min));
-    EXPECT_EQ(idempotency_of(by_content(R"(cookies = ["s"], ttl = "2d")")).key_window(), Duration(48h));
+    EXPECT_EQ(idempotency_of(by_content(R"(cookies = ["s"], ttl = "2d")")).key_ttl(), Duration(48h));
     const LoadResult result = parse_text(file);
     ASSERT_TRUE(result.settings);
     EXPECT_EQ(idempotency_of(to_toml(*result.settings)), s);

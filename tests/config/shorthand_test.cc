@@ -57,12 +57,12 @@ TEST(ConfigShorthand, OnlyTheNamedPathsAreExactlyOnceAndAllShareTheirKeys) {
                 HasSubstr("--exactly-once: "));
 }
 
-TEST(ConfigShorthand, KeyHeaderAndWindowApplyToEveryRoute) {
+TEST(ConfigShorthand, KeyHeaderAndTtlApplyToEveryRoute) {
     Shorthand options{.to = "3000",
                       .keys = "postgres://db/shop",
                       .service = "shop",
                       .key_header = "X-Key",
-                      .key_window = "7d"};
+                      .key_ttl = "7d"};
     for (const ExactlyOnceOption& exactly_once :
          {ExactlyOnceOption{}, ExactlyOnceOption{.all = true}, ExactlyOnceOption{.paths = {"/pay"}}}) {
         options.exactly_once = exactly_once;
@@ -70,20 +70,20 @@ TEST(ConfigShorthand, KeyHeaderAndWindowApplyToEveryRoute) {
         ASSERT_EQ(settings.routes.size(), exactly_once.paths.size() + 1);
         for (const RouteSettings& route : settings.routes) {
             EXPECT_TRUE(route.idempotency->key_in_field("X-Key")) << route.name;
-            EXPECT_EQ(route.idempotency->window, 7 * 24h) << route.name;
+            EXPECT_EQ(route.idempotency->ttl, 7 * 24h) << route.name;
         }
     }
 }
 
-TEST(ConfigShorthand, InvalidKeyHeaderOrWindowNamesTheOption) {
-    const auto error = [](const char* header, const char* window) {
-        const Shorthand options{.to = "3000", .keys = "./keys", .key_header = header, .key_window = window};
+TEST(ConfigShorthand, InvalidKeyHeaderOrTtlNamesTheOption) {
+    const auto error = [](const char* header, const char* ttl) {
+        const Shorthand options{.to = "3000", .keys = "./keys", .key_header = header, .key_ttl = ttl};
         return file_for(options, "/srv", shorthand_environment).error().message;
     };
     for (const char* header : {"Host", "A, B", "A\"\nB"})
         EXPECT_THAT(error(header, ""), testing::StartsWith("--key-header: "));
-    for (const char* window : {"7", "0s", "31d"})
-        EXPECT_THAT(error("", window), testing::StartsWith("--key-ttl: "));
+    for (const char* ttl : {"7", "0s", "31d"})
+        EXPECT_THAT(error("", ttl), testing::StartsWith("--key-ttl: "));
 }
 
 TEST(ConfigShorthand, ExactlyOnceRefusesAPathThatWouldMatchNoRequest) {

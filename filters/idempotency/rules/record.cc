@@ -28,7 +28,7 @@ constexpr std::uint8_t kInvalidated = 8;
 
 // This limit is above any value that parse_duration() accepts, and far below the point where nanoseconds
 // overflow.
-constexpr std::int64_t kWindowMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
+constexpr std::int64_t kTtlMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
 constexpr std::int64_t kWallMaxMicros = std::int64_t{1} << 53;  // the year 2255
 
 struct Writer {
@@ -60,7 +60,7 @@ struct Writer {
                                          (stored.invalidated ? kInvalidated : 0) | kHasOperation));
         digest(stored.operation);
         number(stored.attempt_end.unix_micros);
-        number(stored.window_end.unix_micros);
+        number(stored.ttl_end.unix_micros);
         for (const std::string_view part :
              {stored.label.route(), stored.label.key(), stored.label.request()}) {
             number(static_cast<std::uint16_t>(part.size()));
@@ -75,10 +75,10 @@ bool has_valid_times(const StoredKey& stored) {
                                             stored.claimed.unix_micros,
                                             stored.attempt_end.unix_micros,
                                             stored.expires.unix_micros,
-                                            stored.window_end.unix_micros,
+                                            stored.ttl_end.unix_micros,
                                             kWallMaxMicros};
     return std::is_sorted(times.begin(), times.end()) &&
-           stored.window_end.unix_micros - stored.claimed.unix_micros <= kWindowMaxMicros;
+           stored.ttl_end.unix_micros - stored.claimed.unix_micros <= kTtlMaxMicros;
 }
 
 // After the first error, `problem` describes it and every read returns zeros.
@@ -124,7 +124,7 @@ struct Reader {
 
         stored.operation = digest();
         stored.attempt_end = {number<std::int64_t>()};
-        stored.window_end = {number<std::int64_t>()};
+        stored.ttl_end = {number<std::int64_t>()};
         stored.label = PackedLabel{label_part(), label_part(), label_part()};
         if (!has_valid_times(stored)) refuse("has invalid times");
         return stored;
@@ -248,7 +248,7 @@ Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& an
                            .claimed = wall_of(state.claimed, anchor),
                            .attempt_end = wall_of(state.attempt_end, anchor),
                            .expires = wall_of(state.expires, anchor),
-                           .window_end = wall_of(state.window_end, anchor),
+                           .ttl_end = wall_of(state.ttl_end, anchor),
                            .operation = state.operation,
                            .rejected = state.rejected,
                            .label = state.label,
@@ -271,9 +271,9 @@ Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& an
 KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, Instant now) {
     const auto stored_state = [&](const StoredKey& stored) {
         const std::int64_t wall_now = wall_of(now, anchor).unix_micros;
-        const std::int64_t window = stored.expires.unix_micros - stored.claimed.unix_micros;
+        const std::int64_t ttl = stored.expires.unix_micros - stored.claimed.unix_micros;
         const std::int64_t left = std::clamp<std::int64_t>(stored.expires.unix_micros - wall_now, 0,
-                                                           std::max<std::int64_t>(window, 0));
+                                                           std::max<std::int64_t>(ttl, 0));
         KeyState state;
         if (left == 0) return state;
 
@@ -285,12 +285,12 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         state.owner = {.token = {}, .generation = stored.generation};
 
         state.expires = now + std::chrono::microseconds(left);
-        state.claimed = state.expires - std::chrono::microseconds(window);
+        state.claimed = state.expires - std::chrono::microseconds(ttl);
         const auto after_claim = [&](WallTime time) {
             return state.claimed + std::chrono::microseconds(time.unix_micros - stored.claimed.unix_micros);
         };
         state.attempt_end = after_claim(stored.attempt_end);
-        state.window_end = after_claim(stored.window_end);
+        state.ttl_end = after_claim(stored.ttl_end);
         state.label = stored.label;
         state.of_end_user = stored.of_end_user;
         state.invalidated = stored.invalidated;

@@ -48,7 +48,7 @@ struct StoredKey {
     WallTime claimed;
     WallTime attempt_end;
     WallTime expires;
-    WallTime window_end;
+    WallTime ttl_end;
     Digest operation{};
     bool rejected = false;
     PackedLabel label{};

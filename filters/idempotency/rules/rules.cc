@@ -52,7 +52,7 @@ void make_done(KeyState& key, Completion completion) {
     key.status = completion.status;
     key.rejected = completion.rejected;
     key.response = std::move(completion.response);
-    key.expires = key.window_end;
+    key.expires = key.ttl_end;
 }
 
 }  // namespace
@@ -114,10 +114,10 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
     require(next > key.owner.generation, "a claim's generation must exceed all earlier ones");
     const bool reexecution = phase == KeyPhase::kUnknown;
     const Instant attempt_end = claim_request.now + policy.attempt;
-    const Instant window_start = policy.window_from_response ? attempt_end : claim_request.now;
-    const Instant window_end = std::max(window_start + policy.window, attempt_end);
+    const Instant ttl_start = policy.ttl_from_response ? attempt_end : claim_request.now;
+    const Instant ttl_end = std::max(ttl_start + policy.ttl, attempt_end);
     const bool ends_with_attempt =
-        policy.on_lost_owner == OnLostOwner::kRelease || policy.window_from_response;
+        policy.on_lost_owner == OnLostOwner::kRelease || policy.ttl_from_response;
 
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
@@ -126,7 +126,7 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
                    .reported = false,
                    .rejected = false,
                    .of_end_user = claim_request.request.end_user.has_value(),
-                   .window_from_response = policy.window_from_response,
+                   .ttl_from_response = policy.ttl_from_response,
                    .status = 0,
                    .fingerprint = claim_request.request.fingerprint,
                    .operation = claim_request.request.end_user.value_or(claim_request.request.operation),
@@ -134,8 +134,8 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
                    .claimed = claim_request.now,
                    .lease_end = std::min(claim_request.now + policy.lease, attempt_end),
                    .attempt_end = attempt_end,
-                   .expires = ends_with_attempt ? attempt_end : window_end,
-                   .window_end = window_end,
+                   .expires = ends_with_attempt ? attempt_end : ttl_end,
+                   .ttl_end = ttl_end,
                    .label = PackedLabel(claim_request.request.label),
                    .response = nullptr};
     return {.write = Write::kState,
@@ -164,11 +164,11 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
     // before, and false if an operator has resolved the key as executed.
     if (key.reexecution || resolved) completion.rejected = false;
 
-    if (key.window_from_response && now < key.attempt_end) {
-        key.window_end -= key.attempt_end - now;
+    if (key.ttl_from_response && now < key.attempt_end) {
+        key.ttl_end -= key.attempt_end - now;
         key.attempt_end = now;
     }
-    key.window_from_response = false;
+    key.ttl_from_response = false;
 
     make_done(key, std::move(completion));
     const bool stored = key.response != nullptr;

@@ -18,10 +18,10 @@
 // at or after the one before:
 //   lease_end    says how long the owner counts as alive. The owner renews the lease.
 //   attempt_end  says how long the service may still be working, even if the owner is lost. It is fixed with
-//                the claim; only a release, or a response with window_from_response, brings it forward.
+//                the claim; only a release, or a response with ttl_from_response, brings it forward.
 //   expires      ends the window (the key's TTL), which counts from the claim, that is, from the first
 //                request. With OnLostOwner::kRelease a key expires at attempt_end, unless it is done.
-//                With window_from_response the same holds, and the window counts from the response.
+//                With ttl_from_response the same holds, and the window counts from the response.
 //
 // The generation shows whether another request has taken over the key. A response that arrives after the
 // lease has expired is still recorded if no request took over, whereas a former owner's response is ignored.
@@ -88,7 +88,7 @@ enum class OnLostOwner : std::uint8_t {
 
 struct IdempotencyPolicy {
     // A key is remembered for this long.
-    Duration window = std::chrono::hours(24);
+    Duration ttl = std::chrono::hours(24);
 
     // This is the time from a claim to its attempt_end. Until then the service may still be working, even if
     // the owner is lost.
@@ -104,7 +104,7 @@ struct IdempotencyPolicy {
     OnLostOwner on_lost_owner = OnLostOwner::kReject;
 
     // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
-    bool window_from_response = false;
+    bool ttl_from_response = false;
 
     // A person's key that was claimed at least this long ago is not replayed; see is_stale().
     Duration stale_after = Duration::max();
@@ -184,7 +184,7 @@ struct KeyState {
     bool response_evicted = false;
 
     // The window will count from the response. completed() clears this flag.
-    bool window_from_response = false;
+    bool ttl_from_response = false;
 
     // This is the response's status once the key is done, or 0 if an operator has resolved the key.
     std::uint16_t status = 0;
@@ -200,9 +200,9 @@ struct KeyState {
     Instant attempt_end{};
     Instant expires{};
 
-    // This becomes `expires` when the key is done. With window_from_response it is one window after
+    // This becomes `expires` when the key is done. With ttl_from_response it is one window after
     // attempt_end, and the response brings it forward.
-    Instant window_end{};
+    Instant ttl_end{};
     PackedLabel label{};
 
     // Only a done key has a response. Null means that the response cannot be replayed.

@@ -470,7 +470,7 @@ void IdempotencyTable::reinsert(Entry& entry) {
         erase(entry);
     } else {
         due_.rerank(entry, entry.second.state.due());
-        last_window_end_ = std::max(last_window_end_, entry.second.state.window_end);
+        last_ttl_end_ = std::max(last_ttl_end_, entry.second.state.ttl_end);
     }
 }
 

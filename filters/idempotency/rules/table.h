@@ -215,7 +215,7 @@ class IdempotencyTable {
     std::uint64_t newest_dead_response() const { return newest_dead_response_; }
 
     // No key outlives this time.
-    Instant last_window_end() const { return last_window_end_; }
+    Instant last_ttl_end() const { return last_ttl_end_; }
 
     // Visits the keys with an unknown outcome that sort after `after`, in the order of their digests. A key
     // whose lease has passed is included only after advance().
@@ -424,7 +424,7 @@ class IdempotencyTable {
     std::uint64_t bytes_ = 0;
     Generation last_generation_;
     std::uint64_t newest_dead_response_ = 0;
-    Instant last_window_end_{};
+    Instant last_ttl_end_{};
 };
 
 }  // namespace outrider::idempotency

@@ -305,7 +305,7 @@ class Store {
 
     // This is the longest window of any route that has used the store. Lost keys matter for so long. Only
     // the main thread uses this member.
-    Duration longest_window{};
+    Duration longest_ttl{};
 };
 
 }  // namespace outrider::idempotency

@@ -32,11 +32,11 @@ TEST(RequestPolicy, ADeduplicatingUpstreamCountsOnlyWithReexecute) {
 
 TEST(RequestPolicy, ClientKeyKeepsItsGuaranteeInContentMode) {
     config::RouteSettings route = route_with(KeyMode::kContent);
-    route.idempotency->window = 10s;
+    route.idempotency->ttl = 10s;
     EXPECT_EQ(key_policy_of(route, "POST", {.from_content = true}), kContent);
-    EXPECT_EQ(claim_terms(route, kContent).window, 10s);
+    EXPECT_EQ(claim_terms(route, kContent).ttl, 10s);
     EXPECT_EQ(key_policy_of(route, "POST", {}), kAtMostOnce);
-    EXPECT_EQ(claim_terms(route, kAtMostOnce).window, 24h);
+    EXPECT_EQ(claim_terms(route, kAtMostOnce).ttl, 24h);
 }
 
 }  // namespace

@@ -142,7 +142,7 @@ TEST(Repeats, TellsPollsFromClicksAndRetries) {
     EXPECT_FALSE(is_polled(9, 1s, 0s, false)) << "retries";
 }
 
-TEST(Repeats, WindowStartsAtTheEndOfTheEarlierRequest) {
+TEST(Repeats, TtlStartsAtTheEndOfTheEarlierRequest) {
     RepeatObserver observer(1);
     ObservedRequest slow = post(1);
     slow.ended += 30s;
@@ -162,7 +162,7 @@ TEST(Repeats, FindsAKeyAfterAnyTime) {
     EXPECT_EQ(observer.paths().at(0).repeats_with_key, 1u);
 }
 
-TEST(Repeats, DeclinedRequestDoesNotStartAWindow) {
+TEST(Repeats, DeclinedRequestDoesNotStartATtl) {
     RepeatObserver observer(1);
     const auto declined = [](Duration at) {
         ObservedRequest request = post(1, at);

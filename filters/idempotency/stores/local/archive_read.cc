@@ -54,7 +54,7 @@ std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request
         // The index shows that there was an earlier request, but its outcome is lost. UnknownReason has no
         // value for damage, so kRestart is used instead.
         if (is_damage(error))
-            return OutcomeUnknown{.why = UnknownReason::kRestart, .until = claim_request.now + policy.window};
+            return OutcomeUnknown{.why = UnknownReason::kRestart, .until = claim_request.now + policy.ttl};
         report(error, claim_request.now);
         // Until the archive is loaded, nothing is known about this key, so on_store_error decides.
         if (!loaded_) return StoreFailed{};

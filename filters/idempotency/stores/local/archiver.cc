@@ -22,7 +22,7 @@ constexpr std::uint64_t kDiskBytesMax = std::uint64_t{1} << 40;
 constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + 3 * kPackWordBytes;
 // The writer thread writes at most this many packs in one task.
 constexpr std::size_t kPacksAtOnce = 64;
-constexpr std::int64_t kPacksPerWindow = 24;
+constexpr std::int64_t kPacksPerTtl = 24;
 constexpr std::int64_t kExpirySpreadMinMicros = 10'000'000;
 constexpr Duration kRecentResponseAge = std::chrono::hours(1);
 constexpr Duration kMeasureInterval = std::chrono::seconds(1);
@@ -123,9 +123,9 @@ void Archiver::gather_packs() {
     const auto expiry_of = [](const DoneRecord& record) { return record.stored.expires.unix_micros; };
     while (!records.empty() && new_packs_.size() < std::min(kPacksAtOnce, archive_.room_for_packs())) {
         const DoneRecord& first = *std::ranges::min_element(records, {}, expiry_of);
-        const std::int64_t window = expiry_of(first) - first.stored.claimed.unix_micros;
+        const std::int64_t ttl = expiry_of(first) - first.stored.claimed.unix_micros;
         const std::int64_t end =
-            expiry_of(first) + std::max(window / kPacksPerWindow, kExpirySpreadMinMicros);
+            expiry_of(first) + std::max(ttl / kPacksPerTtl, kExpirySpreadMinMicros);
 
         const auto later = std::partition(records.begin(), records.end(),
                                           [&](const DoneRecord& record) { return expiry_of(record) <= end; });

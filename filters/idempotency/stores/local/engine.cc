@@ -19,7 +19,7 @@ constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;
 // A key may outlive its TTL by this much, to allow for a late response.
 constexpr Duration kLateTime = std::chrono::seconds(60);
 constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
-constexpr int kSegmentsPerWindow = 24;
+constexpr int kSegmentsPerTtl = 24;
 // A sweep may rewrite every key, so it must be rare even with a short TTL.
 constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
@@ -264,8 +264,8 @@ void LocalEngine::rewrite_if_due(Instant now) {
 }
 
 Duration LocalEngine::segment_age_max(Instant now) const {
-    const Duration longest_window = rounds_->table().last_window_end() - now - kLateTime;
-    return std::max(longest_window / kSegmentsPerWindow, kSegmentAgeMin);
+    const Duration longest_ttl = rounds_->table().last_ttl_end() - now - kLateTime;
+    return std::max(longest_ttl / kSegmentsPerTtl, kSegmentAgeMin);
 }
 
 // Runs the planned sweep if it is due, and plans the next one. A response that expires just after a sweep was

@@ -150,8 +150,8 @@ Statement call_claim(const Claim& claim) {
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
     statement.bytes(sql_name_of(claim.policy.on_lost_owner));
-    statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
-    statement.boolean(claim.policy.window_from_response).go_last();
+    statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.ttl);
+    statement.boolean(claim.policy.ttl_from_response).go_last();
     if (exactly_once) statement.bytes(request.exclusive_template);
     if (request.end_user) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
     return statement;
@@ -172,7 +172,7 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     if (result == "busy") return InFlight{.key = key, .only_locked = true};
     if (result == "unknown") {
         return Unknown{.why = reason_of(row.bytes(claim_column::kCause)),
-                       .window_left = std::chrono::microseconds(row.number(claim_column::kExpiresIn)),
+                       .ttl_left = std::chrono::microseconds(row.number(claim_column::kExpiresIn)),
                        .owner_may_report = owner_may_report};
     }
     if (result == "replay") {
@@ -221,14 +221,14 @@ Statement call_settle(const Settlement& settlement) {
     statement.boolean(completion.rejected).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
 
-    const Duration window_left = policy.window_from_response
-                                     ? policy.window
-                                     : std::max(policy.window, policy.attempt) - settlement.age;
+    const Duration ttl_left = policy.ttl_from_response
+                                     ? policy.ttl
+                                     : std::max(policy.ttl, policy.attempt) - settlement.age;
     // With content-based deduplication, on_unknown is NULL, which keeps the server from restoring a lost
     // claim.
     statement.optional_bytes(request.end_user ? std::nullopt
                                             : std::optional(sql_name_of(policy.on_lost_owner)));
-    statement.micros(window_left).about(request.label.key);
+    statement.micros(ttl_left).about(request.label.key);
     return statement;
 }
 

@@ -204,8 +204,8 @@ class PostgresStore final : public Store, private Batcher::Listener {
   private:
     StoreStatus describe(const Result<Survey>& survey) const {
         StoreStatus found = status_of(*state_, survey);
-        identity_.describe(found, longest_window, main_.now());
-        if (state_->unreplicated_commit_at.load() > main_.now() - longest_window)
+        identity_.describe(found, longest_ttl, main_.now());
+        if (state_->unreplicated_commit_at.load() > main_.now() - longest_ttl)
             found.risks.emplace_back(kUnreplicatedCommitRisk);
         if (survey && delete_failures_ >= kDeleteFailuresToReport) found.cleanup_problem = delete_problem_;
         return found;

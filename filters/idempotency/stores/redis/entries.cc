@@ -22,7 +22,7 @@ constexpr Duration kTimeMax{std::int64_t{1} << 60};
 
 // These two arrays list members in their stored order.
 constexpr std::array kFlags{&KeyState::reexecution, &KeyState::reported, &KeyState::rejected,
-                            &KeyState::window_from_response};
+                            &KeyState::ttl_from_response};
 constexpr std::array kTimes{&KeyState::claimed, &KeyState::lease_end, &KeyState::attempt_end,
                             &KeyState::expires};
 enum Part : std::uint8_t { kRoute, kClientKey, kRequest, kHeaders, kBody, kParts };
@@ -78,7 +78,7 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
     Parsed parsed;
     KeyState& key = parsed.key;
     // Redis rounds its clock down. Without the extra millisecond, an attempt could end too early.
-    key.window_end = kRedisNow + std::chrono::milliseconds(millis + 1);
+    key.ttl_end = kRedisNow + std::chrono::milliseconds(millis + 1);
 
     key.phase = static_cast<KeyPhase>(take<std::uint8_t>(in));
     key.why = static_cast<UnknownReason>(take<std::uint8_t>(in));
@@ -94,7 +94,7 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
     for (const auto time : kTimes) {
         const Duration before_end(static_cast<std::int64_t>(take<std::uint64_t>(in)));
         if (before_end > kTimeMax || before_end < -kTimeMax) return std::nullopt;
-        key.*time = key.window_end - before_end;
+        key.*time = key.ttl_end - before_end;
     }
 
     auto& sizes = parsed.sizes;
@@ -196,7 +196,7 @@ std::string encode_redis_key(const KeyState& key) {
     put(out, key.owner.generation.value);
     out.append(key.fingerprint.raw()).append(key.operation.raw());
     for (const auto time : redis_entry::kTimes)
-        put(out, static_cast<std::uint64_t>((key.window_end - key.*time).count()));
+        put(out, static_cast<std::uint64_t>((key.ttl_end - key.*time).count()));
     for (const std::string_view part : parts)
         put(out, static_cast<std::uint32_t>(part.size()));
     for (const std::string_view part : parts)

@@ -17,7 +17,7 @@
 //   unknown           a recent count of the keys with an unknown outcome, which the sidecars share
 //
 // A record has these fields; numbers are little-endian.
-//   1 byte each    phase, why, reexecution, reported, rejected, window_from_response, has a response
+//   1 byte each    phase, why, reexecution, reported, rejected, ttl_from_response, has a response
 //   2, 8, 8 bytes  status, token, generation
 //   32 bytes each  fingerprint, operation
 //   8 bytes each   claimed, lease_end, attempt_end, expires, in nanoseconds before window_end

@@ -263,7 +263,7 @@ void RedisStore::finish_status(StoreStatus& status) const {
     if (status.problem.empty() && router_.has_slots_without_master())
         status.problem = "some slots of the cluster have no master: run `redis-cli --cluster check`";
 
-    shared_->identity.describe(status, longest_window, main_.now());
+    shared_->identity.describe(status, longest_ttl, main_.now());
     status.kind = "redis";
     status.ok = status.problem.empty();
     status.waiting = shared_->waiting;

@@ -29,7 +29,7 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
     if (const auto* other = std::get_if<OtherCredentials>(&result)) return *other;
     if (const auto* unknown = std::get_if<OutcomeUnknown>(&result))
         return Unknown{.why = unknown->why,
-                       .window_left = unknown->until - kRedisNow,
+                       .ttl_left = unknown->until - kRedisNow,
                        .owner_may_report = unknown->owner_may_report};
     const KeyPhase phase = phase_at(key, kRedisNow);
     if (phase == KeyPhase::kDone) return DoneWithoutResponse{.status = key.status};
@@ -66,7 +66,7 @@ RedisRequest RedisTransaction::begin() {
         outcome_.emplace(ClaimReply(Claimed{.generation = kFirstExecution}));
         RedisRequest request =
             script_request(RedisScript::kClaim, {names_.open_set(tag_), name_of(kKey), name_of(kOperation)},
-                           {claimed, id, redis_life_until(key_.window_end)});
+                           {claimed, id, redis_life_until(key_.ttl_end)});
         request.needs_replicas = true;
         return request;
     }
@@ -79,7 +79,7 @@ RedisRequest RedisTransaction::begin() {
     claimed.resize(kRedisRecordBytes);
     entries_[kKey].found = std::move(claimed);
     entries_[kOperation].found = id;
-    expiry_ = key_.window_end;
+    expiry_ = key_.ttl_end;
     // Every report changes a claim in flight, so the decision is always a swap.
     return std::get<RedisRequest>(decide());
 }
@@ -116,7 +116,7 @@ RedisRequest RedisTransaction::claim_content() {
     outcome_.emplace(ClaimReply(Claimed{.generation = kFirstExecution}));
     RedisRequest request = script_request(
         RedisScript::kClaimContent, {names_.open_set(tag_), name_of(kKey), name_of(kOperation)},
-        {encode_redis_key(key_), claim_reference(), redis_life_until(key_.window_end), entries_[kKey].found,
+        {encode_redis_key(key_), claim_reference(), redis_life_until(key_.ttl_end), entries_[kKey].found,
          std::to_string(kRedisRecordBytes - 1)});
     request.needs_replicas = true;
     return request;
@@ -151,7 +151,7 @@ bool RedisTransaction::take_entries(const redisReply& reply) {
 
     key_ = std::move(*key);
     holder_ = std::move(*holder);
-    expiry_ = key_.window_end;
+    expiry_ = key_.ttl_end;
     return true;
 }
 
@@ -234,7 +234,7 @@ RedisTransaction::Step RedisTransaction::complete(const Completion& completion) 
     const bool outdated =
         input_.again && completion.rejected && key_.rejected && key_.claimed > kRedisNow - age_;
     // A response proves an execution, so it also restores a claim that was removed.
-    if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::window_end);
+    if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::ttl_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again || key_is_absent() || key_.owner != owner()) return SettleReply(settled);
@@ -246,7 +246,7 @@ RedisTransaction::Step RedisTransaction::complete(const Completion& completion) 
 RedisTransaction::Step RedisTransaction::release() {
     const bool was_absent = key_is_absent();
     // Mark the claim as void, so that a renewal whose reply was lost cannot restore it afterward.
-    if (input_.again) write(kVoid, std::string(kVoidRemoved), claimed_key().window_end + age_);
+    if (input_.again) write(kVoid, std::string(kVoidRemoved), claimed_key().ttl_end + age_);
     key_.overlaps = input_.claim.policy.on_lost_owner == OnLostOwner::kDeduplicated;
     const Settled settled = released(key_, owner(), kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
@@ -329,13 +329,13 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
         entries_[kKey].action = "delete";
         if (entries_[kOperation].found == id) entries_[kOperation].action = "delete";
     } else {
-        write(kKey, encode_redis_key(key_), key_.window_end);
-        if (expiry_ == key_.window_end) entries_[kKey].action = "update";
+        write(kKey, encode_redis_key(key_), key_.ttl_end);
+        if (expiry_ == key_.ttl_end) entries_[kKey].action = "update";
         // A `person` entry is rewritten so that it expires with its key. An `operation` entry is written only
         // for a new or restored claim.
         const bool writes_operation =
             end_user() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
-        if (writes_operation) write(kOperation, id, key_.window_end);
+        if (writes_operation) write(kOperation, id, key_.ttl_end);
     }
 
     RedisRequest request = swap(std::move(outcome));

@@ -73,10 +73,10 @@ struct InFlight {
     bool only_locked = false;
 };
 
-// An earlier request with this key may have taken effect. The key expires after `window_left`.
+// An earlier request with this key may have taken effect. The key expires after `ttl_left`.
 struct Unknown {
     UnknownReason why{};
-    Duration window_left{};
+    Duration ttl_left{};
     bool owner_may_report = false;  // see OutcomeUnknown
 };
 

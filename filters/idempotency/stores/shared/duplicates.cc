@@ -13,7 +13,7 @@ using namespace std::chrono_literals;
 std::optional<ClaimResult> shared_result(const ClaimReply& reply, Instant now) {
     if (const auto* replay = std::get_if<Replay>(&reply)) return *replay;
     if (const auto* unknown = std::get_if<Unknown>(&reply))
-        return OutcomeUnknown{unknown->why, now + unknown->window_left, unknown->owner_may_report};
+        return OutcomeUnknown{unknown->why, now + unknown->ttl_left, unknown->owner_may_report};
     if (const auto* other = std::get_if<OtherCredentials>(&reply)) return *other;
     if (const auto* done = std::get_if<DoneWithoutResponse>(&reply))
         return Conflict{ConflictReason::kDoneNotReplayable, done->status, done->owner_may_report};

@@ -15,10 +15,10 @@ void IdentityWatch::observe(StoreIdentity identity, Instant now) {
     identity_ = std::move(identity);
 }
 
-void IdentityWatch::describe(StoreStatus& status, Duration window, Instant now) const {
+void IdentityWatch::describe(StoreStatus& status, Duration ttl, Instant now) const {
     const std::lock_guard lock(mutex_);
     status.identity = identity_;
-    if (changed_at_ && now - *changed_at_ < window) status.damage.push_back(change_);
+    if (changed_at_ && now - *changed_at_ < ttl) status.damage.push_back(change_);
 }
 
 }  // namespace outrider::idempotency

@@ -19,7 +19,7 @@ class IdentityWatch {
     void observe(StoreIdentity identity, Instant now);
 
     // Sets the identity of `status`, and adds to its damage if the last change is less than `window` ago.
-    void describe(StoreStatus& status, Duration window, Instant now) const;
+    void describe(StoreStatus& status, Duration ttl, Instant now) const;
 
   private:
     const std::string store_;

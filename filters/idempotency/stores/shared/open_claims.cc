@@ -52,7 +52,7 @@ struct OpenClaims::Entry {
     void on_report_due() { claims.on_report_due(*this); }
 
     Instant attempt_end() const { return sent + claim.policy.attempt; }
-    Instant window_end() const { return std::max(sent + claim.policy.window, attempt_end()); }
+    Instant ttl_end() const { return std::max(sent + claim.policy.ttl, attempt_end()); }
     // Returns true if the claim's reply was lost, so that the server may or may not have the claim.
     bool in_doubt() const { return generation.value == 0; }
 
@@ -111,7 +111,7 @@ void OpenClaims::erase(Entry& entry) {
 }
 
 void OpenClaims::on_report_due(Entry& entry) {
-    if (entry.claimant == nullptr && loop_.now() >= entry.window_end()) {
+    if (entry.claimant == nullptr && loop_.now() >= entry.ttl_end()) {
         erase(entry);
         return;
     }

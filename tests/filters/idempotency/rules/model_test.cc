@@ -113,7 +113,7 @@ class World {
         std::uint64_t number = 0;
         IdempotencyPolicy policy;
         Instant attempt_end{};                          // service may work until then
-        Instant window_end{};                           // no reexecution before then
+        Instant ttl_end{};                           // no reexecution before then
         std::map<std::uint64_t, std::string> recorded;  // by generation
         std::uint64_t told = 0;                         // highest durable generation clients saw
     };
@@ -146,7 +146,7 @@ class World {
     static IdempotencyPolicy policy_of(std::uint64_t key) {
         constexpr OnLostOwner kOnLostOwner[] = {OnLostOwner::kReject, OnLostOwner::kReexecute,
                                                 OnLostOwner::kRelease};
-        return {.window = 60s,
+        return {.ttl = 60s,
                 .attempt = 12s,
                 .lease = 5s,
                 .in_flight = (key & 1) != 0 ? InFlightPolicy::kConflict : InFlightPolicy::kWait,
@@ -301,7 +301,7 @@ class World {
                 Key& key = keys_.at(pending.key);
                 key.told = std::max(key.told, pending.generation);
                 if (pending.persist && !pending.rejected)
-                    key.window_end = std::max(key.window_end, pending.claimed + key.policy.window);
+                    key.ttl_end = std::max(key.ttl_end, pending.claimed + key.policy.ttl);
             }
             if (pending.client) clients_.erase(*pending.client);
             return;
@@ -338,17 +338,17 @@ class World {
         if (forward.reexecution) {
             ++seen_.reexecuted;
         } else {
-            EXPECT_GE(Instant{time_}, key.window_end) << "key " << key.number << " was executed twice";
+            EXPECT_GE(Instant{time_}, key.ttl_end) << "key " << key.number << " was executed twice";
         }
         EXPECT_GE(Instant{time_}, key.attempt_end)
             << "key " << key.number << " ran beside its earlier attempt";
         ++seen_.executed;
-        if (Instant{time_} >= key.window_end) key.told = 0;  // generations may start again
+        if (Instant{time_} >= key.ttl_end) key.told = 0;  // generations may start again
         const Instant claimed = claimed_.at(forward.owner.generation.value);
         key.attempt_end = claimed + key.policy.attempt;
         // With kRelease, the key blocks duplicates for its whole TTL only once its response is durable.
-        key.window_end =
-            key.policy.on_lost_owner == OnLostOwner::kRelease ? key.attempt_end : claimed + key.policy.window;
+        key.ttl_end =
+            key.policy.on_lost_owner == OnLostOwner::kRelease ? key.attempt_end : claimed + key.policy.ttl;
         exchange.body = std::to_string(key.number) + "#" + std::to_string(seen_.executed);
     }
 
@@ -372,7 +372,7 @@ class World {
         if (recorded) key.recorded[generation] = exchange.body;
         const KeyState* const state = table_->find(exchange.key);
         const bool rejected = effects.settled != Settled::kTooLate && state != nullptr && state->rejected;
-        if (rejected) key.window_end = key.attempt_end = {};
+        if (rejected) key.ttl_end = key.attempt_end = {};
         pending_.push_back({std::move(effects.persist), exchange_clients_.at(generation), std::nullopt,
                             exchange.key, recorded ? generation : 0, claimed_.at(generation), rejected});
         if (effects.wake) ask_again(list_.wake(exchange.key));
@@ -389,7 +389,7 @@ class World {
             return table_->completed(exchange.key, exchange.owner, {status, response, status == 400}, now());
         OwnerEffects effects = table_->released(exchange.key, exchange.owner, now());
         // According to the policy, the request had no effect.
-        if (effects.settled == Settled::kReleased) key.window_end = key.attempt_end = {};
+        if (effects.settled == Settled::kReleased) key.ttl_end = key.attempt_end = {};
         return effects;
     }
 
@@ -417,7 +417,7 @@ class World {
         if (effects.resolved != Resolved::kResolved) return;
         ++seen_.resolved;
         if (resolution == Resolution::kNotExecuted) {
-            keys_.at(key).window_end = {};
+            keys_.at(key).ttl_end = {};
             keys_.at(key).told = 0;  // a crash may undo this
         }
         pending_.push_back({std::move(effects.persist), std::nullopt, std::nullopt, key, 0});

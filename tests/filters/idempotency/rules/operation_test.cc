@@ -48,7 +48,7 @@ class Operations : public testing::Test {
     }
 
     std::optional<IdempotencyTable> table_{std::in_place, TableLimits{}, kAnchor, 1};
-    IdempotencyPolicy policy_{.window = 1h, .attempt = 30s, .lease = 30s};
+    IdempotencyPolicy policy_{.ttl = 1h, .attempt = 30s, .lease = 30s};
     Instant now_ = t0;
     ClaimRequestEffects last_;
     Owner owner_;
@@ -56,7 +56,7 @@ class Operations : public testing::Test {
     std::vector<std::string> log_;
 };
 
-TEST_F(Operations, OtherCredentialsWaitAndAreThenRefusedUntilTheWindowEnds) {
+TEST_F(Operations, OtherCredentialsWaitAndAreThenRefusedUntilTheTtlEnds) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     EXPECT_TRUE(gets<Wait>(from("bob")));
     EXPECT_EQ(last_.awaited, digest_of("alice"));

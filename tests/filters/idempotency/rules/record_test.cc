@@ -159,7 +159,7 @@ TEST(IdempotencyRecord, InvalidRecordsAreRefused) {
     const auto with_times = [](std::int64_t claimed, std::int64_t expires) {
         StoredKey stored = kStored;
         stored.claimed = stored.attempt_end = {claimed};
-        stored.expires = stored.window_end = {expires};
+        stored.expires = stored.ttl_end = {expires};
         return InFlightRecord{stored, {}};
     };
     EXPECT_EQ(error(with_times(2, 1)), times);
@@ -168,7 +168,7 @@ TEST(IdempotencyRecord, InvalidRecordsAreRefused) {
     EXPECT_EQ(error(with_times(INT64_MIN, INT64_MAX)), times);
     EXPECT_EQ(error(with_times(0, std::int64_t{1} << 53)), times);
     EXPECT_EQ(error(with_times(7, 7)), "");
-    for (WallTime StoredKey::* time : {&StoredKey::attempt_end, &StoredKey::window_end}) {
+    for (WallTime StoredKey::* time : {&StoredKey::attempt_end, &StoredKey::ttl_end}) {
         for (const std::int64_t micros : {kStored.claimed.unix_micros - 1, std::int64_t{INT64_MAX}}) {
             StoredKey stored = kStored;
             stored.*time = {micros};
@@ -235,7 +235,7 @@ KeyState in_flight_state() {
     state.claimed = t0 + 10s;
     state.lease_end = t0 + 40s;
     state.attempt_end = t0 + 100s;
-    state.expires = state.window_end = t0 + 10s + 24h;
+    state.expires = state.ttl_end = t0 + 10s + 24h;
     state.label = PackedLabel("payments", "order-1", "f00d");
     return state;
 }
@@ -279,7 +279,7 @@ TEST(IdempotencyRestart, InFlightBecomesUnknownAndOtherStatesAreKept) {
     EXPECT_EQ(read.expires, expires);
 }
 
-TEST(IdempotencyRestart, AKeyWhoseWindowIsOverIsAbsent) {
+TEST(IdempotencyRestart, AKeyWhoseTtlIsOverIsAbsent) {
     const KeyState state = in_flight_state();
     const Instant now{0s};
     const auto at = [&](std::int64_t micros) {
@@ -292,7 +292,7 @@ TEST(IdempotencyRestart, AKeyWhoseWindowIsOverIsAbsent) {
     EXPECT_EQ(at(kEnd - 1).expires, now + 1us);
 }
 
-TEST(IdempotencyRestart, AWallClockThatWentBackKeepsAKeyForOneWindowAtMost) {
+TEST(IdempotencyRestart, AWallClockThatWentBackKeepsAKeyForOneTtlAtMost) {
     const KeyState state = in_flight_state();
     const Instant now{0s};
     const KeyState read = after_restart(state, {now, {0}}, now);
@@ -302,12 +302,12 @@ TEST(IdempotencyRestart, AWallClockThatWentBackKeepsAKeyForOneWindowAtMost) {
     EXPECT_EQ(read.attempt_end, now + 90s);
 }
 
-TEST(IdempotencyRestart, AKeyThatExpiresWithItsAttemptKeepsItsWindow) {
+TEST(IdempotencyRestart, AKeyThatExpiresWithItsAttemptKeepsItsTtl) {
     KeyState state = in_flight_state();
     state.expires = state.attempt_end;
     const KeyState read = after_restart(state, kAnchor, t0 + 20s);
     EXPECT_EQ(read.expires, t0 + 100s);
-    EXPECT_EQ(read.window_end, t0 + 10s + 24h);
+    EXPECT_EQ(read.ttl_end, t0 + 10s + 24h);
 }
 
 TEST(IdempotencyRestart, ReleasedAndForgottenAreAbsent) {

@@ -63,7 +63,7 @@ struct Namer {
 
 // Drives one key step by step. Each request is a new exchange with its own token.
 struct IdempotencyCase : testing::Test {
-    IdempotencyPolicy policy{.window = 1h,
+    IdempotencyPolicy policy{.ttl = 1h,
                              .attempt = 30s,
                              .lease = 30s,
                              .in_flight = InFlightPolicy::kWait,
@@ -136,7 +136,7 @@ TEST_F(IdempotencyCase, TheFirstUseIsForwardedOnceItsClaimIsWritten) {
     EXPECT_EQ(key.phase, KeyPhase::kDone);
 }
 
-TEST_F(IdempotencyCase, ADoneKeyIsReplayedUntilItsWindowIsOver) {
+TEST_F(IdempotencyCase, ADoneKeyIsReplayedUntilItsTtlIsOver) {
     claim_at(0s);
     complete(owner, 1s, 201, "made");
     EXPECT_EQ(claim_at(1s), "replay 201 made");
@@ -214,7 +214,7 @@ TEST_F(IdempotencyCase, ARequestThatNeverLeftReleasesItsKey) {
 
 // The connection is lost after the request was sent. With `reject`, duplicates get a 409 until the key's TTL
 // ends.
-TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheWindowIsOver) {
+TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheTtlIsOver) {
     claim_at(0s);
     EXPECT_EQ(abort_at(owner, 1s), "unknown");
     EXPECT_EQ(written, Write::kState);
@@ -223,9 +223,9 @@ TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheWindowIsOver) {
     EXPECT_EQ(claim_at(1h), "forward 4");
 }
 
-TEST_F(IdempotencyCase, AWindowMayCountFromTheResponse) {
-    policy.window = 10s;
-    policy.window_from_response = true;
+TEST_F(IdempotencyCase, ATtlMayCountFromTheResponse) {
+    policy.ttl = 10s;
+    policy.ttl_from_response = true;
     claim_at(0s);
     const KeyState in_flight = key;
     for (const Duration response : {1s, 25s}) {
@@ -486,7 +486,7 @@ TEST_F(IdempotencyCase, AResponseThatIsTooLargeIsDoneButNotReplayable) {
 }
 
 TEST_F(IdempotencyCase, AKeyNeverExpiresBeforeTheEndOfItsAttempt) {
-    policy.window = 5s;
+    policy.ttl = 5s;
     claim_at(0s);
     EXPECT_EQ(key.expires, key.attempt_end);
     EXPECT_EQ(claim_at(29s), "wait 39000");

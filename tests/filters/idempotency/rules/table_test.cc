@@ -31,7 +31,7 @@ std::shared_ptr<const StoredResponse> body_of(std::size_t size) {
 }
 
 struct IdempotencyTableCase : testing::Test {
-    IdempotencyPolicy policy{.window = 1h, .attempt = 30s, .lease = 30s};
+    IdempotencyPolicy policy{.ttl = 1h, .attempt = 30s, .lease = 30s};
     KeyLabel label;
     std::uint64_t tokens = 0;
 
@@ -169,9 +169,9 @@ TEST_F(IdempotencyTableCase, KeysOfShortAndLongWindowsExpireEachInTheirTime) {
     Random random{5};
     std::map<std::uint64_t, Instant> expected;
     for (std::uint64_t key = 0; key < 2000; ++key) {
-        policy.window = 40s + std::chrono::seconds(random.below(1000));
+        policy.ttl = 40s + std::chrono::seconds(random.below(1000));
         table.aborted(digest_of(key), acquire(table, key, t0), t0);
-        expected[key] = t0 + policy.window;
+        expected[key] = t0 + policy.ttl;
         if (key % 3 == 0) {
             free_key(table, key, t0 + 30s);
             expected.erase(key);
@@ -303,7 +303,7 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
     std::vector<std::pair<std::uint64_t, Owner>> owners;
     Instant now = t0;
     std::size_t full = 0;
-    policy.window = 60s;
+    policy.ttl = 60s;
     for (int step = 0; step < 50'000; ++step) {
         now += std::chrono::milliseconds(random.below(200));
         const std::uint64_t key = random.below(200);
@@ -513,11 +513,11 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
 
 TEST_F(IdempotencyTableCase, ExpiredRecordVoidsEarlierLogRecords) {
     IdempotencyTable before({}, kAnchor, 1);
-    policy.window = 2h;
+    policy.ttl = 2h;
     const ClaimRequestEffects long_claim = claim(before, 1, t0);
     const Owner owner = std::get<Forward>(long_claim.result).owner;
     before.released(digest_of(1), owner, t0);
-    policy.window = 1min;
+    policy.ttl = 1min;
     const ClaimRequestEffects short_claim = claim(before, 1, t0);
 
     const Instant now = t0 + 10min;

@@ -30,7 +30,7 @@ class LocalArchive : public testing::Test {
 
     LocalArchive() {
         store_.settings.max_memory = {1 << 20};
-        store_.policy.window = 24h;
+        store_.policy.ttl = 24h;
     }
     void restart() {
         store_.stop();
@@ -349,9 +349,9 @@ TEST_F(LocalArchive, OtherDiskUsersEvictOnlyResponsesOlderThanAnHourThenBlockNew
 
 TEST_F(LocalArchive, AMissingPackIsNoticedUnlessItHasExpired) {
     restart();
-    store_.policy.window = 1h;
+    store_.policy.ttl = 1h;
     fill(0, 600);
-    store_.policy.window = 24h;
+    store_.policy.ttl = 24h;
     fill(600, 1800);
     store_.time += 2h;
     for (const std::uint64_t key : {0, 900}) {
@@ -437,21 +437,21 @@ TEST_F(LocalArchive, AnArchiveThatCannotBeLoadedForwardsNothing) {
     EXPECT_FALSE(store_.engine->inspect(digest(0)).ok());
 }
 
-TEST_F(LocalArchive, ExpiredKeysOfAShortWindowDisplaceNoResponse) {
+TEST_F(LocalArchive, ExpiredKeysOfAShortTtlDisplaceNoResponse) {
     store_.settings.max_disk = {4 << 20};
     restart();
     for (std::uint64_t key = 0; key < 100; ++key) {
-        store_.policy.window = 24h;
+        store_.policy.ttl = 24h;
         pay(key, 5000);
-        store_.policy.window = 1min;
+        store_.policy.ttl = 1min;
         fill(1000 + 30 * key, 1030 + 30 * key, 5000, 1s);
     }
     EXPECT_EQ(replayed(0, 100), 100u);
     EXPECT_FALSE(status().responses_kept_for.has_value());
 }
 
-TEST_F(LocalArchive, AResponseLeavesTheDiskSoonAfterItsWindow) {
-    store_.policy.window = 1h;
+TEST_F(LocalArchive, AResponseLeavesTheDiskSoonAfterItsTtl) {
+    store_.policy.ttl = 1h;
     restart();
     for (std::uint64_t minute = 0; minute < 200; ++minute) {
         pay(minute, 2000);
@@ -523,9 +523,9 @@ TEST_F(LocalArchive, AFailedReadAsksForARetryAndAFailedLoadIsRepeated) {
 
 TEST_F(LocalArchive, AnUnreadablePackIsNamedAndTheOthersStillExpire) {
     restart();
-    store_.policy.window = 1h;
+    store_.policy.ttl = 1h;
     fill(0, 600);
-    store_.policy.window = 24h;
+    store_.policy.ttl = 24h;
     fill(600, 1800);
     const std::string pack = pack_of(900);
     disk_.unreadable_paths = {pack + ".index", pack + ".keys"};
@@ -566,7 +566,7 @@ TEST_F(LocalArchive, PowerLossDuringDeletionOrReleaseLosesNoOtherKey) {
         restart();
         store_.pass_time(1s);
         for (const std::uint64_t from : {0, 10}) {
-            store_.policy.window = from == 0 ? 2min : 24h;
+            store_.policy.ttl = from == 0 ? 2min : 24h;
             fill(from, from + 10, 100'000);
         }
         disk_.die_after(changes);
@@ -643,15 +643,15 @@ TEST_F(LocalArchive, AKeyIsExecutedExactlyWhenItHasExpiredOrWasFreed) {
         } else if (live) {
             ASSERT_TRUE(replays(key)) << step;
         } else {
-            store_.policy.window = random.below(2) == 0 ? 1min : 20min;
+            store_.policy.ttl = random.below(2) == 0 ? 1min : 20min;
             ASSERT_TRUE(pay(key)) << step;
-            ends[key] = store_.time + store_.policy.window;
+            ends[key] = store_.time + store_.policy.ttl;
         }
         store_.time += random.below(3) * 1s;
     }
 }
 
-TEST_F(LocalArchive, AClockThatWasSetFarBackKeepsAKeyForOneWindowMore) {
+TEST_F(LocalArchive, AClockThatWasSetFarBackKeepsAKeyForOneTtlMore) {
     restart();
     fill(0, 500);
     for (const Duration error : {-500h, 0h, -500h}) {
@@ -665,7 +665,7 @@ TEST_F(LocalArchive, AClockThatWasSetFarBackKeepsAKeyForOneWindowMore) {
     EXPECT_TRUE(pay(0));
 }
 
-TEST_F(LocalArchive, TheForecastSaysWhenTheDiskIsFullAndWhatTheWindowNeeds) {
+TEST_F(LocalArchive, TheForecastSaysWhenTheDiskIsFullAndWhatTheTtlNeeds) {
     store_.settings.max_memory = {16 << 20};
     store_.settings.max_disk = {16 << 20};
     restart();
@@ -677,7 +677,7 @@ TEST_F(LocalArchive, TheForecastSaysWhenTheDiskIsFullAndWhatTheWindowNeeds) {
     for (std::uint64_t key = 300; !status().responses_kept_for; ++key)
         fill(key, key + 1, 10'000, 2s);
     EXPECT_LT(std::chrono::abs(store_.time - announced), shortage.full_in / 10);
-    store_.policy.window = 1min;
+    store_.policy.ttl = 1min;
     fill(10'000, 10'500, 10'000, 2s);
     EXPECT_FALSE(status().shortage.has_value()) << "the same rate with a short window fits";
 }

@@ -33,7 +33,7 @@ class Model {
         store.segment_bytes = 8 << 10;
         store.settings.max_memory = {1 << 20};
         store.settings.sync = config::SyncMode::kGroup;
-        store.policy = {.window = 1000h, .attempt = 100h, .wait_timeout = 1h};
+        store.policy = {.ttl = 1000h, .attempt = 100h, .wait_timeout = 1h};
     }
 
     wal::VirtualDisk disk;

@@ -120,7 +120,7 @@ class EngineOnDisk {
         round({});
     }
 
-    IdempotencyPolicy policy{.window = std::chrono::hours(1), .attempt = std::chrono::seconds(30)};
+    IdempotencyPolicy policy{.ttl = std::chrono::hours(1), .attempt = std::chrono::seconds(30)};
     std::uint64_t last_token = 0;
     std::unique_ptr<LocalEngine> engine;
 

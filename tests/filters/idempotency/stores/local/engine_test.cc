@@ -179,7 +179,7 @@ TEST_F(LocalEngineTest, LogThatLostConfirmedRecordsIsNotUsed) {
 }
 
 TEST_F(LocalEngineTest, ExpiredKeysLeaveNoMoreThanTwoSegments) {
-    store_.policy.window = 60s;
+    store_.policy.ttl = 60s;
     start();
     std::uint64_t segments_max = 0;
     for (std::uint64_t key = 0; key < 3000; ++key) {
@@ -199,10 +199,10 @@ TEST_F(LocalEngineTest, ExpiredKeysLeaveNoMoreThanTwoSegments) {
 TEST_F(LocalEngineTest, AFewKeysThatLiveLongDoNotHoldTheWholeLog) {
     store_.settings.max_memory = {1 << 20};
     start();
-    store_.policy.window = 24h * 30;
+    store_.policy.ttl = 24h * 30;
     for (std::uint64_t key = 0; key < 5; ++key)
         EXPECT_TRUE(complete(key, claim(key), "long"));
-    store_.policy.window = 1min;
+    store_.policy.ttl = 1min;
     std::uint64_t disk_max = 0;
     for (std::uint64_t key = 100; key < 20'000; ++key) {
         EXPECT_TRUE(complete(key, claim(key), "short"));
@@ -217,7 +217,7 @@ TEST_F(LocalEngineTest, AFewKeysThatLiveLongDoNotHoldTheWholeLog) {
 
 TEST_F(LocalEngineTest, ALogWithoutALiveKeyIsRotatedAndTrimmed) {
     store_.segment_bytes = 64 << 20;
-    store_.policy.window = 1min;
+    store_.policy.ttl = 1min;
     start();
     for (std::uint64_t key = 0; key < 40; ++key)
         complete(key, claim(key), std::string(100 << 10, 'x'));
@@ -254,7 +254,7 @@ TEST_F(LocalEngineTest, AFloodOfResponsesStopsNoKeyAndTheLogAndARestartStayBound
     claim(1000);
 }
 
-TEST_F(LocalEngineTest, OnAQuietServiceAResponseLeavesTheDiskSoonAfterItsWindow) {
+TEST_F(LocalEngineTest, OnAQuietServiceAResponseLeavesTheDiskSoonAfterItsTtl) {
     enum class Event : std::uint8_t { kNone, kRestart, kMove };
     store_.segment_bytes = 64 << 20;
     start();
@@ -278,7 +278,7 @@ TEST_F(LocalEngineTest, OnAQuietServiceAResponseLeavesTheDiskSoonAfterItsWindow)
 
 TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
     store_.settings.kind = config::StoreKind::kMemory;
-    store_.policy.window = 60s;
+    store_.policy.ttl = 60s;
     start();
     std::vector<Command> commands;
     for (std::uint64_t key = 0; key < 20'000; ++key)
@@ -474,7 +474,7 @@ TEST_F(LocalEngineTest, ARecordOfAnotherFormatIsRefused) {
     }
 }
 
-TEST_F(LocalEngineTest, AClockThatWasSetFarBackKeepsAKeyForOneWindowMore) {
+TEST_F(LocalEngineTest, AClockThatWasSetFarBackKeepsAKeyForOneTtlMore) {
     start();
     complete(1, claim(1), "one");
     const Duration before = store_.time;
@@ -489,8 +489,8 @@ TEST_F(LocalEngineTest, AClockThatWasSetFarBackKeepsAKeyForOneWindowMore) {
 }
 
 // Covers keys that were claimed both before and after the clock was corrected.
-TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
-    store_.policy.window = 24h;
+TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoTtl) {
+    store_.policy.ttl = 24h;
     store_.wall_error = -48h;
     start();
     for (std::uint64_t key = 1; key <= 5000; ++key)
@@ -507,7 +507,7 @@ TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
 }
 
 TEST_F(LocalEngineTest, AClockThatIsSetRewritesTheLogOnce) {
-    store_.policy.window = 24h;  // no segment ages out meanwhile
+    store_.policy.ttl = 24h;  // no segment ages out meanwhile
     start();
     complete(1, claim(1), "one");
     const std::uint64_t before = disk_.sync_calls();

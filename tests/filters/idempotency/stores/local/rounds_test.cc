@@ -24,7 +24,7 @@ class LocalRoundsTest : public testing::Test {
   protected:
     RoundLimits limits_{.waiting_max = 3};
     LocalRounds rounds_{limits_, ClockAnchor{kStart, {1'700'000'000'000'000}}, 7};
-    IdempotencyPolicy policy_{.window = 60s, .attempt = 5s, .wait_timeout = 10s};
+    IdempotencyPolicy policy_{.ttl = 60s, .attempt = 5s, .wait_timeout = 10s};
     Instant now_ = kStart;
     std::uint64_t position_ = 1;
     std::vector<Reply> replies_;

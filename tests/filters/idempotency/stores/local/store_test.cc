@@ -110,7 +110,7 @@ class LocalStoreTest : public testing::Test {
     StoreMetrics metrics_{.seconds = &seconds_, .wal_sync = nullptr, .errors = &client_errors_};
     std::unique_ptr<LocalStore> store_;
     std::unique_ptr<StoreClient> client_;
-    IdempotencyPolicy policy_{.window = 1h, .attempt = 30s, .wait_timeout = 60s};
+    IdempotencyPolicy policy_{.ttl = 1h, .attempt = 30s, .wait_timeout = 60s};
     std::error_code ignored_;
 };
 
@@ -355,7 +355,7 @@ class Hammer {
         void begin() {
             key_ = hammer_.random_.below(hammer_.executed_.size());
             hammer_.client_->claim(*this, {digest(key_), digest(99), digest(key_)},
-                                    {.window = 1h, .attempt = 10min, .wait_timeout = 5min},
+                                    {.ttl = 1h, .attempt = 10min, .wait_timeout = 5min},
                                     hammer_.loop_.now());
             if (hammer_.random_.below(20) == 0) hammer_.client_->cancel_request(*this);
         }

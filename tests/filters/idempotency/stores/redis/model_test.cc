@@ -163,14 +163,14 @@ class Comparison {
                              operation_digest(digest_of(number / 2), digest(body), partition)};
         request.label = {"route", client_key_of(number), std::to_string(random_.next())};
         const IdempotencyPolicy policy{
-            .window = std::chrono::seconds(40),
+            .ttl = std::chrono::seconds(40),
             .attempt = std::chrono::seconds(random_.below(4) == 0 ? 60 : 20),
             .lease = std::chrono::seconds(random_.below(4) == 0 ? 30 : 5),
             .in_flight = InFlightPolicy::kWait,
             .wait_timeout = std::chrono::hours(1),
             .on_lost_owner = std::array{OnLostOwner::kReject, OnLostOwner::kReexecute, OnLostOwner::kRelease,
                                         OnLostOwner::kDeduplicated}[random_.below(4)],
-            .window_from_response = random_.below(4) == 0};
+            .ttl_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
         const bool rejected = phase_of(number) == KeyPhase::kDone && table_.find(request.key)->rejected;
         const ClaimRequestEffects expected = table_.claim({request, token, now_, now_}, policy);

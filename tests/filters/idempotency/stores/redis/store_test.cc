@@ -290,21 +290,21 @@ TEST(RedisStore, ScriptsAreReloadedAfterNoScript) {
     EXPECT_EQ(worker.errors.value(), 0u);
 }
 
-TEST(RedisStore, KeysExpireInRedisAtTheEndOfTheirWindow) {
+TEST(RedisStore, KeysExpireInRedisAtTheEndOfTheirTtl) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
-    worker.asked(first, "k", {.window = 60s, .attempt = 30s});
+    worker.asked(first, "k", {.ttl = 60s, .attempt = 30s});
     const long long left = std::stoll(server.ask({"PTTL", name_in_redis("k")}));
     EXPECT_GT(left, 50'000);
     EXPECT_LE(left, 60'000);
 }
 
-TEST(RedisStore, AWindowFromTheResponseFreesTheMemoryOfTheResponseEarly) {
+TEST(RedisStore, ATtlFromTheResponseFreesTheMemoryOfTheResponseEarly) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
-    worker.asked(first, "k", {.window = 1h, .attempt = 2h, .window_from_response = true});
+    worker.asked(first, "k", {.ttl = 1h, .attempt = 2h, .ttl_from_response = true});
     EXPECT_GT(std::stol(server.ask({"TTL", name_in_redis("k")})), 7200);
     worker.settle(first, "k", completed_with("x"));
     const long left = std::stol(server.ask({"TTL", name_in_redis("k")}));
