@@ -6,7 +6,7 @@ namespace {
 constexpr Choice<HealthKind> kHealthKinds[] = {
     {"http", HealthKind::kHttp}, {"tcp", HealthKind::kTcp}, {"grpc", HealthKind::kGrpc}};
 
-constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll}, {"shared", Prober::kEmergentLeader}};
+constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll}, {"shared", Prober::kShared}};
 
 constexpr Choice<BalancerKind> kBalances[] = {{"round-robin", BalancerKind::kRoundRobin},
                                               {"least-request", BalancerKind::kLeastRequest},

@@ -20,7 +20,7 @@ namespace outrider::config {
 enum class HealthKind : std::uint8_t { kHttp, kTcp, kGrpc };
 
 // Says which sidecars run the health checks: each for itself, or one that gossip chooses for the service.
-enum class Prober : std::uint8_t { kAll, kEmergentLeader };
+enum class Prober : std::uint8_t { kAll, kShared };
 
 // Holds [cluster.health]. The main thread runs these active checks for all workers.
 struct HealthSettings {

@@ -96,7 +96,7 @@ void HealthChecker::Check::on_cold_changed() {
 }
 
 bool HealthChecker::Check::shared() const {
-    return checker_.sharing_.publish && cluster_.settings().prober == config::Prober::kEmergentLeader;
+    return checker_.sharing_.publish && cluster_.settings().prober == config::Prober::kShared;
 }
 
 void HealthChecker::Check::update_subject() {
