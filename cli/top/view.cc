@@ -275,7 +275,7 @@ void add_rejected_retries(Screen& out, std::string_view route, const Overview& k
     }
 }
 
-void add_repeats(Screen& out, const Overview& overview) {
+void add_duplicates(Screen& out, const Overview& overview) {
     Screen lines;
     if (const Overview duplicates = overview.value("duplicates", Overview()); !duplicates.is_null()) {
         for (const Overview& path : duplicates.at("paths")) {
@@ -442,7 +442,7 @@ Result<Screen> overview_lines(std::string_view json, std::size_t columns) {
         add_chart(out, overview.at("hour"), width);
         add_routes(out, overview, width);
         add_clusters(out, overview, width);
-        add_repeats(out, overview);
+        add_duplicates(out, overview);
         add_paths(out, overview, width);
         add_requests(out, overview, width);
         add_leaders(out, overview, width);

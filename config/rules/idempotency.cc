@@ -31,7 +31,7 @@ void check_methods(TableReader& table, const std::vector<std::string>& methods) 
     }
 }
 
-void warn_about_repeats(TableReader& table, std::string_view key, const std::vector<Selector>& list) {
+void warn_about_duplicates(TableReader& table, std::string_view key, const std::vector<Selector>& list) {
     for (std::size_t i = 0; i < list.size(); ++i) {
         const auto same = [&](const Selector& other) {
             return other.kind == list[i].kind &&
@@ -51,7 +51,7 @@ void check_scope(TableReader& table, const IdempotencySettings& settings) {
                       "is empty: all callers share their idempotency keys, so a caller that sends another "
                       "caller's key and request gets that caller's response");
     }
-    warn_about_repeats(table, "scope", settings.scope);
+    warn_about_duplicates(table, "scope", settings.scope);
 
     const bool compares_credentials = contains(settings.scope, Selector{Selector::Kind::kCredentials});
     if (table.has_valid("cookies") && !settings.content() && (settings.webhook() || !compares_credentials))
@@ -82,7 +82,7 @@ void apply_key_rules(TableReader& table, IdempotencySettings& settings) {
     } else if (table.has_valid("header")) {
         settings.key = {{Selector::Kind::kHeader, std::exchange(settings.header, {})}};
     }
-    warn_about_repeats(table, "key", settings.key);
+    warn_about_duplicates(table, "key", settings.key);
     warn_about_alternative_keys(table, settings.key);
 }
 

@@ -36,7 +36,7 @@ Json requests_json(const TrafficReport& traffic, std::size_t listed_max);
 Json paths_json(const TrafficReport& traffic);
 
 // Builds the overview's section on repeated requests. Returns a JSON null unless a route is observed.
-Json repeats_json(const Snapshot& snapshot);
+Json duplicates_json(const Snapshot& snapshot);
 
 // Counts the unblocked duplicates with an idempotency key since startup, on the paths that still have no
 // route with [route.idempotency].

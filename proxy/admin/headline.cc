@@ -9,10 +9,10 @@ namespace outrider::proxy {
 Headline headline_of(const HeadlineFacts& facts) {
     if (facts.serves_nothing) return {"bad", "No requests can be served: the service is down"};
 
-    const std::string repeats = fmt::format("{} with an idempotency key reached the service",
+    const std::string duplicates = fmt::format("{} with an idempotency key reached the service",
                                             count_of(facts.unstopped_retries, "duplicate"));
     if (facts.alerts.empty()) {
-        if (facts.unstopped_retries != 0) return {"warn", repeats};
+        if (facts.unstopped_retries != 0) return {"warn", duplicates};
         return {"good", "All is well", facts.well_since};
     }
 
@@ -20,7 +20,7 @@ Headline headline_of(const HeadlineFacts& facts) {
     if (worst.failing()) return {"bad", "Requests are failing", worst.since};
     const std::string state = fmt::format("{}, with {}", facts.ready ? "Working" : "Not ready",
                                           count_of(facts.alerts.size(), "problem"));
-    if (facts.unstopped_retries != 0) return {"warn", state + "; " + repeats};
+    if (facts.unstopped_retries != 0) return {"warn", state + "; " + duplicates};
     return {"warn", state, worst.since};
 }
 

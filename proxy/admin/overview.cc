@@ -338,7 +338,7 @@ Json Overview::overview_json(const WorkerReport& report, Points points) {
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())
         out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));
-    out["duplicates"] = repeats_json(server_.snapshot());
+    out["duplicates"] = duplicates_json(server_.snapshot());
     out["rollout"] = rollout_json(server_.rollouts());
     out["leaders"] = leaders_summary_json(server_.leadership());
     out["members"] = members_summary_json(server_.gossip(), kMembersListedMax);

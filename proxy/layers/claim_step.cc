@@ -103,7 +103,7 @@ struct ClaimStepChooser {
     }
 
     RefuseKey refuse(KeyOutcome outcome, Failed failed) const {
-        if (policy == KeyPolicy::kContent && filters::is_stopped_repeat(outcome))
+        if (policy == KeyPolicy::kContent && filters::is_stopped_duplicate(outcome))
             failed.detail = refused_copy_detail(failed.failure);
         return {outcome, std::move(failed)};
     }

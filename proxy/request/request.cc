@@ -146,7 +146,7 @@ void Request::count() {
     // 2xx shows that it was genuine.
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
-    const bool observed_repeat = observed && end_observation();
+    const bool observed_duplicate = observed && end_observation();
     if (branch != Branch::kNone) guard_counter(*this, route->guard[worker])->add();
 
     const RouteMetrics& metrics =
@@ -163,7 +163,7 @@ void Request::count() {
     RouteOutcomes& outcomes = route == nullptr ? *listener->unrouted_outcomes : *route->outcomes;
     if (outcomes.add(worker, ending, latency) == RequestOutcome::kFailure) [[unlikely]]
         outcomes.remember(worker, as_failure());
-    if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_repeat);
+    if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_duplicate);
 }
 
 // Many users can share one certificate, or a credential that the route adds. Those values therefore change
@@ -207,7 +207,7 @@ FailedRequest Request::as_failure() const {
     return failed;
 }
 
-void Request::log_line(bool observed_repeat) const {
+void Request::log_line(bool observed_duplicate) const {
     AccessEntry entry;
     entry.time = context.received;
     entry.listener = listener->settings->name;
@@ -239,10 +239,10 @@ void Request::log_line(bool observed_repeat) const {
     if (context.key != nullptr) {
         key_id = context.key->original.value_or(context.key->digest).hex();
         entry.key_id = key_id;
-        if (filters::is_stopped_repeat(context.key_outcome)) entry.repeat = "stopped";
+        if (filters::is_stopped_duplicate(context.key_outcome)) entry.duplicate = "stopped";
     }
 
-    if (observed_repeat) entry.repeat = "forwarded";
+    if (observed_duplicate) entry.duplicate = "forwarded";
     entry.caller = context.caller;
 
     if (worker_.access_log() != nullptr) {

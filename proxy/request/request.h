@@ -315,7 +315,7 @@ class Request final : public RefCounted, public Linked, public RequestState {
 
   private:
     void on_unused() override;
-    void log_line(bool observed_repeat) const;
+    void log_line(bool observed_duplicate) const;
 
     // Records the request for `observe_duplicates`. Returns true if the service has received the same request
     // before.

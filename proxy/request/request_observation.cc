@@ -1,4 +1,4 @@
-// Describes a request for `observe_duplicates` (proxy/telemetry/repeats.h). Requests are compared as in
+// Describes a request for `observe_duplicates` (proxy/telemetry/duplicates.h). Requests are compared as in
 // content-based deduplication, where identical requests from the same user are duplicates
 // (docs/guides/double-clicks.md).
 #include <algorithm>
@@ -112,9 +112,9 @@ void Request::begin_observation() {
     const http::Method method = head().method;
     // PUT and DELETE are idempotent by definition, so their duplicates matter only if the client sends an
     // idempotency key.
-    const bool repeat_matters = method == http::Method::kPost || method == http::Method::kPatch ||
+    const bool duplicate_matters = method == http::Method::kPost || method == http::Method::kPatch ||
                                 (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
-    observed = repeat_matters && !head().upgrade;
+    observed = duplicate_matters && !head().upgrade;
     if (observed) body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
 }
 
@@ -128,7 +128,7 @@ bool Request::end_observation() {
         .path = head().path(),
         .grpc = context.grpc,
         .content_mode = context.idempotency_settings() && context.idempotency_settings()->content(),
-        .stopped = filters::is_stopped_repeat(context.key_outcome),
+        .stopped = filters::is_stopped_duplicate(context.key_outcome),
         .body_ends = body_hash.ends(),
         .succeeded = status >= 200 && status < 400,
         .failed = status >= 400 && !ending.error,
@@ -165,9 +165,9 @@ bool Request::end_observation() {
         seen.reason = sender.is_end_user ? pass_reason(*this) : PassReason::kNoEndUser;
     }
 
-    const bool repeat = configuration->shared->repeats->record(seen);
-    route->observed[worker_.index()][key.empty() ? 0 : 1][repeat ? 1 : 0]->add();
-    return repeat;
+    const bool duplicate = configuration->shared->duplicates->record(seen);
+    route->observed[worker_.index()][key.empty() ? 0 : 1][duplicate ? 1 : 0]->add();
+    return duplicate;
 }
 
 }  // namespace outrider::proxy

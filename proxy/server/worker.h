@@ -7,7 +7,7 @@
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
 //   * SharedCount: a cluster's requests in flight and pending, for max_requests and max_pending
-//   * RepeatObserver: the digests and paths of observe_duplicates
+//   * DuplicateObserver: the digests and paths of observe_duplicates
 #pragma once
 
 #include <atomic>

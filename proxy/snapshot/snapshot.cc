@@ -378,8 +378,8 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
         parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
     snapshot->outcomes->trim();
     if (std::ranges::any_of(snapshot->settings.routes, &config::RouteSettings::is_observed)) {
-        if (parts.previous != nullptr) snapshot->repeats = parts.previous->repeats;
-        if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(parts.seed);
+        if (parts.previous != nullptr) snapshot->duplicates = parts.previous->duplicates;
+        if (!snapshot->duplicates) snapshot->duplicates = std::make_shared<DuplicateObserver>(parts.seed);
     }
 
     snapshot->http2 = http2_metrics(registry, workers);

@@ -35,7 +35,7 @@
 #include "proxy/snapshot/shared_count.h"
 #include "proxy/snapshot/worker_metrics.h"
 #include "proxy/telemetry/outcomes.h"
-#include "proxy/telemetry/repeats.h"
+#include "proxy/telemetry/duplicates.h"
 
 namespace outrider::proxy {
 
@@ -105,7 +105,7 @@ struct RouteEntry {
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without [route.idempotency]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
 
-    // Counts the requests for RepeatObserver, by [worker][has a key][is an unblocked duplicate]. It is empty
+    // Counts the requests for DuplicateObserver, by [worker][has a key][is an unblocked duplicate]. It is empty
     // unless the route is observed.
     std::vector<std::array<std::array<Counter*, 2>, 2>> observed;
 
@@ -212,7 +212,7 @@ struct Snapshot {
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
 
     // This is null unless a route is observed, and is kept over reloads.
-    std::shared_ptr<RepeatObserver> repeats;
+    std::shared_ptr<DuplicateObserver> duplicates;
 
     std::uint64_t seed = 0;  // random for each process
 

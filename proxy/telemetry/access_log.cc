@@ -357,9 +357,9 @@ template <bool json>
         line.key(" key_id=", ",\"key_id\":");
         line.word(e.key_id, kAccessShortFieldMax);
     }
-    if (!e.repeat.empty()) {
+    if (!e.duplicate.empty()) {
         line.key(" duplicate=", ",\"duplicate\":");
-        line.word(e.repeat, kAccessShortFieldMax);
+        line.word(e.duplicate, kAccessShortFieldMax);
     }
     if (!e.caller.empty()) {
         line.key(" caller=", ",\"caller\":");

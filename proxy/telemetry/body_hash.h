@@ -1,4 +1,4 @@
-// Hashes a request's body while it streams to the upstream, so that RepeatObserver (repeats.h) can recognize
+// Hashes a request's body while it streams to the upstream, so that DuplicateObserver (duplicates.h) can recognize
 // duplicates.
 //
 // The results depend neither on how the body is split into slices, nor on its multipart boundary, which a

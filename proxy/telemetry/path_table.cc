@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/bytes.h"
-#include "proxy/telemetry/repeats.h"
+#include "proxy/telemetry/duplicates.h"
 
 namespace outrider::proxy {
 namespace {

@@ -38,7 +38,7 @@ inline constexpr std::string_view key_outcome_name(KeyOutcome outcome) {
 
 // Returns whether the service did not get this request because it duplicated an earlier request that held the
 // key.
-inline constexpr bool is_stopped_repeat(KeyOutcome outcome) {
+inline constexpr bool is_stopped_duplicate(KeyOutcome outcome) {
     using enum KeyOutcome;
     return outcome == kReplayed || outcome == kWaited || outcome == kConflict || outcome == kUnknown ||
            outcome == kOtherCredentials;

@@ -62,14 +62,14 @@ TEST(Headline, WorstProblemComesFirst) {
     HeadlineFacts facts;
     EXPECT_EQ(headline_of(facts).text, "All is well");
     facts.unstopped_retries = 40;
-    const std::string repeats = "40 duplicates with an idempotency key reached the service";
-    EXPECT_EQ(headline_of(facts).text, repeats);
+    const std::string duplicates = "40 duplicates with an idempotency key reached the service";
+    EXPECT_EQ(headline_of(facts).text, duplicates);
 
     std::vector alerts{alert("app")};
     facts.alerts = alerts;
-    EXPECT_EQ(headline_of(facts).text, "Working, with 1 problem; " + repeats);
+    EXPECT_EQ(headline_of(facts).text, "Working, with 1 problem; " + duplicates);
     facts.ready = false;
-    EXPECT_EQ(headline_of(facts).text, "Not ready, with 1 problem; " + repeats);
+    EXPECT_EQ(headline_of(facts).text, "Not ready, with 1 problem; " + duplicates);
     alerts[0].severe = true;
     EXPECT_EQ(headline_of(facts).text, "Requests are failing");
     facts.serves_nothing = true;

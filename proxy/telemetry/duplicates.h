@@ -1,5 +1,5 @@
 // Implements `observe_duplicates`: it counts the requests that reach the service more than once, and records
-// why. proxy/admin/repeats_report.cc shows the result. Only digests, counts and names are kept. The digests
+// why. proxy/admin/duplicates_report.cc shows the result. Only digests, counts and names are kept. The digests
 // are XXH3 with a secret seed, and serve only for statistics.
 //
 // A *duplicate* (a "copy" in identifiers) has the same idempotency key or the same content as an earlier
@@ -61,14 +61,14 @@ struct ObservedField {
     std::uint64_t digest = 0;  // of name and value
 };
 
-// Describes a write that has ended. The views need to be valid only during RepeatObserver::record().
+// Describes a write that has ended. The views need to be valid only during DuplicateObserver::record().
 struct ObservedRequest {
     std::string_view route;
     std::string_view method;
     std::string_view path;
     bool grpc = false;
     bool content_mode = false;
-    bool stopped = false;  // see filters::is_stopped_repeat()
+    bool stopped = false;  // see filters::is_stopped_duplicate()
 
     // Both digests are unset unless the service got the request. `content` covers the sender, the target and
     // the body, but not `fields`.
@@ -104,7 +104,7 @@ struct ObservedRequest {
 };
 
 // Holds the counts for one route, method and folded path (folded_path.h).
-struct PathRepeats {
+struct PathDuplicates {
     // `differing_fields` and `cookies` each hold at most this many names.
     static constexpr std::size_t kNamesMax = 64;
 
@@ -129,8 +129,8 @@ struct PathRepeats {
     // key declares a new request.
     std::uint64_t under_new_key = 0;
 
-    std::uint64_t repeats = 0;
-    std::uint64_t repeats_with_key = 0;
+    std::uint64_t duplicates = 0;
+    std::uint64_t duplicates_with_key = 0;
 
     // Counts the retries whose idempotency key the route did not use. A retry that follows an error response
     // is left out, because it is expected to reach the service again.
@@ -145,7 +145,7 @@ struct PathRepeats {
     // Counts the requests that followed three equal and successful ones in a row.
     std::uint64_t in_series = 0;
 
-    std::array<std::uint64_t, static_cast<std::size_t>(PassReason::kCount)> keyless_repeats{};
+    std::array<std::uint64_t, static_cast<std::size_t>(PassReason::kCount)> keyless_duplicates{};
 
     // Counts how often each header differed between duplicates. The names are in lower case.
     std::map<std::string, std::uint64_t> differing_fields{};
@@ -155,29 +155,29 @@ struct PathRepeats {
 
     // Returns how many duplicates without a key have passed for `reason`.
     std::uint64_t passed(PassReason reason) const {
-        return keyless_repeats[static_cast<std::size_t>(reason)];
+        return keyless_duplicates[static_cast<std::size_t>(reason)];
     }
 
-    std::uint64_t copies() const { return repeats + stopped + under_new_key; }
+    std::uint64_t copies() const { return duplicates + stopped + under_new_key; }
 
     // Returns true if equal requests are normal at this path, as in polling.
     bool is_polled() const;
 };
 
 // All functions are thread-safe.
-class RepeatObserver {
+class DuplicateObserver {
   public:
     static constexpr std::size_t kDigestsMax = 65536;
     static constexpr std::size_t kSimilarMax = 8192;
     static constexpr std::size_t kPathsMax = 256;
 
-    explicit RepeatObserver(std::uint64_t seed) : seed_(seed) {}
+    explicit DuplicateObserver(std::uint64_t seed) : seed_(seed) {}
 
     // Counts the request, and returns whether it is an unblocked duplicate.
     bool record(const ObservedRequest& request);
 
     // Returns all paths, the one with the most unblocked duplicates first.
-    std::vector<PathRepeats> paths() const;
+    std::vector<PathDuplicates> paths() const;
 
   private:
     // Remembers the last request with one digest.
@@ -244,7 +244,7 @@ class RepeatObserver {
     bool follows_other_write(const ObservedRequest& request);
 
     // Finds or creates the path's row. The caller must hold the lock of the bucket for `id`.
-    PathRepeats& row_of(std::uint64_t id, const ObservedRequest& request, std::string_view folded_path);
+    PathDuplicates& row_of(std::uint64_t id, const ObservedRequest& request, std::string_view folded_path);
 
     const std::uint64_t seed_;
     std::vector<Bucket> buckets_ = std::vector<Bucket>(kDigestsMax / 4);
@@ -253,7 +253,7 @@ class RepeatObserver {
     // Each entry has the upper half of a sender's digest, and the lower half of a request's.
     std::array<std::atomic<std::uint64_t>, 4096> last_writes_{};
 
-    std::array<std::array<PathRepeats, 8>, kPathsMax / 8> paths_;
+    std::array<std::array<PathDuplicates, 8>, kPathsMax / 8> paths_;
     mutable std::array<Lock, kPathsMax / 8> locks_;
 };
 

@@ -1,4 +1,4 @@
-#include "proxy/telemetry/repeats.h"
+#include "proxy/telemetry/duplicates.h"
 
 #include <algorithm>
 #include <functional>
@@ -24,7 +24,7 @@ constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
 // Long polls from two browser tabs overlap, just like a double click, but their responses are further apart
 // than this.
 constexpr Duration kClickGapMax = std::chrono::seconds(5);
-constexpr std::uint64_t kManyRepeats = 20;
+constexpr std::uint64_t kManyDuplicates = 20;
 constexpr std::size_t kShownNameBytesMax = 64;
 
 // Clients choose these names, and an operator may paste them into a config file, so only harmless names are
@@ -35,7 +35,7 @@ bool is_showable_name(std::string_view name) {
 }
 
 void add_cookie_names(std::set<std::string>& names, std::string_view cookies) {
-    while (!cookies.empty() && names.size() < PathRepeats::kNamesMax) {
+    while (!cookies.empty() && names.size() < PathDuplicates::kNamesMax) {
         std::string_view value = trim_ows(take_until(cookies, ';'));
         const std::string_view name = take_until(value, '=');
         // Skip a cookie without a name. Its value may end in base64 padding, and would then be mistaken for a
@@ -47,7 +47,7 @@ void add_cookie_names(std::set<std::string>& names, std::string_view cookies) {
 void count_field_name(std::map<std::string, std::uint64_t>& counts, std::string_view name) {
     if (!is_showable_name(name)) return;
     const std::string lower_name = to_lower(name);
-    if (counts.size() < PathRepeats::kNamesMax || counts.contains(lower_name)) ++counts[lower_name];
+    if (counts.size() < PathDuplicates::kNamesMax || counts.contains(lower_name)) ++counts[lower_name];
 }
 
 // A rough guess is enough: after a false positive, the admin UI merely suggests no configuration for the
@@ -87,27 +87,27 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
     return XXH3_64bits_withSeed(text.data(), text.size(), earlier);
 }
 
-bool PathRepeats::is_polled() const {
+bool PathDuplicates::is_polled() const {
     // This first test detects polling even on a path with many other writes. The shortest series has three
     // duplicates, of which one counts as in_series.
-    if (in_series != 0 && kSeriesMin * in_series >= repeats) return true;
+    if (in_series != 0 && kSeriesMin * in_series >= duplicates) return true;
     // Even if every user double-clicks, only half of the requests are duplicates, so a larger share means
     // polling. A few duplicates with an idempotency key are retries, not polls.
-    return 2 * both_succeeded > requests && (repeats_with_key == 0 || repeats >= kManyRepeats);
+    return 2 * both_succeeded > requests && (duplicates_with_key == 0 || duplicates >= kManyDuplicates);
 }
 
-void RepeatObserver::FieldSet::add(const ObservedField& field) {
+void DuplicateObserver::FieldSet::add(const ObservedField& field) {
     for (int shift = 0; shift < 32; shift += 8)
         bits_.set((field.digest >> shift) % bits_.size());
 }
 
-bool RepeatObserver::FieldSet::has(const ObservedField& field) const {
+bool DuplicateObserver::FieldSet::has(const ObservedField& field) const {
     FieldSet with_field = *this;
     with_field.add(field);
     return with_field == *this;
 }
 
-RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& request) {
+DuplicateObserver::EqualRequests DuplicateObserver::find_equal(const ObservedRequest& request) {
     if (!request.key && !request.content) return {};
     const std::uint64_t digest = whole_digest(request) >> 4;  // Seen::digest has 60 bits
     const std::size_t index = digest % (kDigestsMax / 4);
@@ -144,7 +144,7 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
     return earlier;
 }
 
-std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const ObservedRequest& request) {
+std::optional<DuplicateObserver::Similar> DuplicateObserver::find_similar(const ObservedRequest& request) {
     // Anonymous clients behind one address differ only in their headers.
     const bool is_anonymous = request.reason == PassReason::kNoEndUser;
     if (!request.content || (is_anonymous && !request.key)) return std::nullopt;
@@ -170,7 +170,7 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
     return earlier;
 }
 
-bool RepeatObserver::follows_other_write(const ObservedRequest& request) {
+bool DuplicateObserver::follows_other_write(const ObservedRequest& request) {
     if (!request.content || request.reason == PassReason::kNoEndUser) return false;
     constexpr std::uint64_t kLowerHalf = 0xffff'ffff;
     const std::uint64_t entry = (request.sender & ~kLowerHalf) | (whole_digest(request) & kLowerHalf);
@@ -178,10 +178,10 @@ bool RepeatObserver::follows_other_write(const ObservedRequest& request) {
     return last != entry && (last & ~kLowerHalf) == (entry & ~kLowerHalf);
 }
 
-PathRepeats& RepeatObserver::row_of(std::uint64_t id, const ObservedRequest& request,
+PathDuplicates& DuplicateObserver::row_of(std::uint64_t id, const ObservedRequest& request,
                                     std::string_view folded_path) {
     auto& rows = paths_[id % paths_.size()];
-    auto* row = std::ranges::find(rows, id, &PathRepeats::id);
+    auto* row = std::ranges::find(rows, id, &PathDuplicates::id);
     if (row != rows.end()) return *row;
     row = std::ranges::min_element(rows, {}, [](auto& one) { return std::pair(one.copies(), one.requests); });
     *row = {.route = std::string(request.route),
@@ -193,7 +193,7 @@ PathRepeats& RepeatObserver::row_of(std::uint64_t id, const ObservedRequest& req
     return *row;
 }
 
-bool RepeatObserver::record(const ObservedRequest& request) {
+bool DuplicateObserver::record(const ObservedRequest& request) {
     const EqualRequests equal = find_equal(request);
     const std::optional<Similar> similar = find_similar(request);
     const bool other_write = follows_other_write(request);
@@ -208,7 +208,7 @@ bool RepeatObserver::record(const ObservedRequest& request) {
     const std::uint64_t id = chained_hash(chained_hash(route, request.method), folded);
 
     const std::lock_guard lock(locks_[id % paths_.size()].mutex);
-    PathRepeats& row = row_of(id, request, folded);
+    PathDuplicates& row = row_of(id, request, folded);
     ++row.requests;
     if (request.stopped) ++row.stopped;
     if (equal.series == kSeriesMin) ++row.in_series;
@@ -218,26 +218,26 @@ bool RepeatObserver::record(const ObservedRequest& request) {
         return false;
     }
 
-    ++row.repeats;
+    ++row.duplicates;
     if (request.succeeded && (equal.in_ttl ? equal.succeeded : similar->succeeded)) ++row.both_succeeded;
     // These searches are costly. They only serve the suggested configuration, which a polled path
     // does not get.
-    if (row.repeats <= kManyRepeats || !row.is_polled()) {
+    if (row.duplicates <= kManyDuplicates || !row.is_polled()) {
         row.id_may_be_word = row.id_may_be_word || last_id_may_be_word(request.path, folded);
         row.many_operations = row.many_operations || is_graphql_or_json_rpc(folded, request.body_ends);
         add_cookie_names(row.cookies, request.cookies);
     }
 
     if (request.key) {
-        ++row.repeats_with_key;
+        ++row.duplicates_with_key;
         if (!request.unused_key_header.empty()) {
             row.unused_key_header = request.unused_key_header;
             if (!equal.failed) ++row.unprotected_retries;
         }
     } else if (equal.in_ttl) {
-        ++row.keyless_repeats[static_cast<std::size_t>(reason)];
+        ++row.keyless_duplicates[static_cast<std::size_t>(reason)];
     } else {
-        ++row.keyless_repeats[static_cast<std::size_t>(PassReason::kFieldDiffers)];
+        ++row.keyless_duplicates[static_cast<std::size_t>(PassReason::kFieldDiffers)];
         for (const ObservedField& field : request.fields) {
             if (!similar->fields.has(field)) count_field_name(row.differing_fields, field.name);
         }
@@ -245,14 +245,14 @@ bool RepeatObserver::record(const ObservedRequest& request) {
     return true;
 }
 
-std::vector<PathRepeats> RepeatObserver::paths() const {
-    std::vector<PathRepeats> out;
+std::vector<PathDuplicates> DuplicateObserver::paths() const {
+    std::vector<PathDuplicates> out;
     for (std::size_t i = 0; i < paths_.size(); ++i) {
         const std::lock_guard lock(locks_[i].mutex);
         std::ranges::copy_if(paths_[i], std::back_inserter(out), [](auto& row) { return row.requests != 0; });
     }
     std::ranges::stable_sort(out, std::greater{},
-                             [](auto& row) { return std::pair(row.repeats, row.copies()); });
+                             [](auto& row) { return std::pair(row.duplicates, row.copies()); });
     return out;
 }
 

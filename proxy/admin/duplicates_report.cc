@@ -1,4 +1,4 @@
-// Builds the overview's section on duplicate requests; proxy/telemetry/repeats.h defines the terms. It shows
+// Builds the overview's section on duplicate requests; proxy/telemetry/duplicates.h defines the terms. It shows
 // the totals and the paths with the most unblocked duplicates. For each path, it suggests a TOML snippet
 // (`lines`) that would block them.
 //
@@ -31,41 +31,41 @@
 namespace outrider::proxy {
 namespace {
 
-constexpr std::size_t kRepeatedPathsMax = 10;
+constexpr std::size_t kDuplicatePathsMax = 10;
 
 // A browser abandons the first request of a double click, so Outrider never sees its response. The sentence
 // therefore avoids claiming that one of the requests failed.
-std::string repeats_sentence(const PathRepeats& row) {
+std::string duplicates_sentence(const PathDuplicates& row) {
     if (row.under_new_key == row.copies())
         return fmt::format("{} {}: {} of {} requests had the same content under a new key", row.method,
                            row.path, with_commas(row.under_new_key), with_commas(row.requests));
     if (row.content_mode || row.stopped != 0)
         return fmt::format("{} {}: {} of {} requests were duplicates; {} blocked, {} forwarded", row.method,
-                           row.path, with_commas(row.stopped + row.repeats), with_commas(row.requests),
-                           with_commas(row.stopped), with_commas(row.repeats));
+                           row.path, with_commas(row.stopped + row.duplicates), with_commas(row.requests),
+                           with_commas(row.stopped), with_commas(row.duplicates));
     std::string result = fmt::format("succeeded for {} of them", with_commas(row.both_succeeded));
-    if (row.both_succeeded == row.repeats) result = "succeeded";
+    if (row.both_succeeded == row.duplicates) result = "succeeded";
     if (row.both_succeeded == 0) result = "reached the service";
-    std::string keyed = with_commas(row.repeats_with_key);
-    if (row.repeats_with_key == row.repeats) keyed = "all";
-    if (row.repeats_with_key == 0) keyed = "none";
+    std::string keyed = with_commas(row.duplicates_with_key);
+    if (row.duplicates_with_key == row.duplicates) keyed = "all";
+    if (row.duplicates_with_key == 0) keyed = "none";
     return fmt::format(
         "{} {}: {} of {} requests were duplicates, and both the original and the duplicate {}; {} had a key",
-        row.method, row.path, with_commas(row.repeats), with_commas(row.requests), result, keyed);
+        row.method, row.path, with_commas(row.duplicates), with_commas(row.requests), result, keyed);
 }
 
-std::string cookie_names(const PathRepeats& row) {
+std::string cookie_names(const PathDuplicates& row) {
     return fmt::format("{}{}", fmt::join(row.cookies, ", "),
-                       row.cookies.size() == PathRepeats::kNamesMax ? ", and perhaps others" : "");
+                       row.cookies.size() == PathDuplicates::kNamesMax ? ", and perhaps others" : "");
 }
 
 // Content-based deduplication applies only to POST requests that are not gRPC calls.
-bool is_plain_post(const PathRepeats& row) {
+bool is_plain_post(const PathDuplicates& row) {
     return row.method == "POST" && !row.grpc;
 }
 
 // Explains why content-based deduplication did not block the duplicates, or would not block them.
-std::string repeats_details(const config::RouteSettings& route, const PathRepeats& row) {
+std::string duplicates_details(const config::RouteSettings& route, const PathDuplicates& row) {
     std::vector<std::string> reasons;
     const auto add = [&](PassReason reason, std::string_view text) {
         if (row.passed(reason) != 0)
@@ -134,12 +134,12 @@ std::string whole_path(const config::MatchSettings& match, std::string_view fold
 
 // Returns true if the pattern may also match unrelated paths. For example,
 // /orders/{id} matches /orders/search.
-bool covers_other_paths(std::string_view pattern, const PathRepeats& row,
-                        const std::vector<PathRepeats>& all) {
+bool covers_other_paths(std::string_view pattern, const PathDuplicates& row,
+                        const std::vector<PathDuplicates>& all) {
     const auto segments = static_cast<std::size_t>(std::count(pattern.begin(), pattern.end() - 1, '/'));
     if (row.id_may_be_word && without_last_slash(pattern).ends_with(kFoldedId)) return true;
     if (segments != 0 && count_ids(pattern) == segments) return true;
-    return std::ranges::any_of(all, [&](const PathRepeats& other) {
+    return std::ranges::any_of(all, [&](const PathDuplicates& other) {
         return other.route == row.route && other.method == row.method && other.path != row.path &&
                path_matches(pattern, "", other.path);
     });
@@ -168,7 +168,7 @@ std::string choose_store(config::RouteSettings& route, const config::Settings& s
                            : "url = \"${KEYS_URL}\"  # a Redis or PostgreSQL, for all members");
 }
 
-bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& row) {
+bool content_mode_helps(const config::RouteSettings& route, const PathDuplicates& row) {
     const auto& keys = route.idempotency;
     if (keys && (keys->content() || !keys->key_is_standard_header() || !contains(keys->methods, "POST")))
         return false;
@@ -192,12 +192,12 @@ std::string use_content_mode(config::RouteSettings& route) {
 }
 
 // Returns true if the route's current config ignores the header that carried the duplicates' idempotency key.
-bool ignores_key_header(const config::IdempotencySettings& keys, const PathRepeats& row) {
+bool ignores_key_header(const config::IdempotencySettings& keys, const PathDuplicates& row) {
     return !row.unused_key_header.empty() &&
            !(keys.key.size() == 1 && keys.key_in_field(row.unused_key_header));
 }
 
-bool uses_keys_of(const config::RouteSettings& route, const PathRepeats& row) {
+bool uses_keys_of(const config::RouteSettings& route, const PathDuplicates& row) {
     const auto& keys = route.idempotency;
     return keys && keys->covers(row.method) && !ignores_key_header(*keys, row);
 }
@@ -209,8 +209,8 @@ struct Remedy {
 
 // Returns the advice for a path whose duplicates a new route could not block, or an empty string if there is
 // none.
-std::string advice_without_lines(const config::RouteSettings& route, const PathRepeats& row) {
-    if (row.under_new_key > row.repeats)
+std::string advice_without_lines(const config::RouteSettings& route, const PathDuplicates& row) {
+    if (row.under_new_key > row.duplicates)
         return "If these are retries, the client must reuse the same idempotency key. No setting can block "
                "them.";
     if (row.passed(PassReason::kFieldDiffers) != 0 && is_plain_post(row))
@@ -218,7 +218,7 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
                "can ignore it: see ignore_headers. Otherwise, these are different requests.";
     if (row.content_mode && row.passed(PassReason::kNoEndUser) != 0 && !row.cookies.empty())
         return fmt::format("The duplicates had these cookies: {}.", cookie_names(row));
-    if (route.idempotency && row.repeats_with_key != 0 && !route.idempotency->covers(row.method)) {
+    if (route.idempotency && row.duplicates_with_key != 0 && !route.idempotency->covers(row.method)) {
         const bool exactly_once = route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce;
         return fmt::format(
             "This route ignores idempotency keys on {0} requests. To block these duplicates, {1}add {0} to "
@@ -227,18 +227,18 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
     }
     if (route.idempotency && !row.unused_key_header.empty())
         return fmt::format("This route now reads the idempotency key from {}.", row.unused_key_header);
-    if (route.idempotency && row.repeats_with_key != 0)
+    if (route.idempotency && row.duplicates_with_key != 0)
         return "Either the original request failed, or this route's `key`, `cookies` or `scope` settings do "
                "not match these requests.";
     const std::uint64_t intended = row.passed(PassReason::kFirstFailed) + row.passed(PassReason::kOtherWrite);
-    if (row.repeats == intended || (row.content_mode && is_plain_post(row))) return {};
+    if (row.duplicates == intended || (row.content_mode && is_plain_post(row))) return {};
     return "To block these duplicates, have the client send an Idempotency-Key header. If it already sends a "
            "key in another header, name that header in idempotency.header (`outrider run --key-header`).";
 }
 
 // Returns what write_route() would not write by itself: an empty namespace, and a comment on the cookies.
 config::LinesByKey extra_lines_for(const config::Settings& settings, const config::RouteSettings& route,
-                                   const PathRepeats& row) {
+                                   const PathDuplicates& row) {
     const config::IdempotencySettings& keys = *route.idempotency;
     config::LinesByKey lines;
 
@@ -260,7 +260,7 @@ config::LinesByKey extra_lines_for(const config::Settings& settings, const confi
 
 // Adds idempotency to `route`, which is a copy of `present` with a narrower match, and writes it as TOML.
 Remedy lines_for(const config::Settings& settings, const config::RouteSettings& present,
-                 config::RouteSettings route, const PathRepeats& row) {
+                 config::RouteSettings route, const PathDuplicates& row) {
     const std::string store = choose_store(route, settings);
     if (!route.idempotency->covers(row.method)) route.idempotency->methods = {row.method};
     if (!present.idempotency && ignores_key_header(*route.idempotency, row))
@@ -285,7 +285,7 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
     return {.advice = advice, .lines = text.toml + store};
 }
 
-config::MatchSettings narrowed_match(config::MatchSettings match, const PathRepeats& row) {
+config::MatchSettings narrowed_match(config::MatchSettings match, const PathDuplicates& row) {
     match.methods = {row.method};
     match.path = whole_path(match, row.path);
     match.path_prefix.clear();
@@ -295,7 +295,7 @@ config::MatchSettings narrowed_match(config::MatchSettings match, const PathRepe
 // Returns the route above `present` that now handles the row's requests with idempotency keys, or null. A
 // reload may have added such a route after the row was recorded.
 const config::RouteSettings* keyed_route_above(const config::Settings& settings,
-                                               const config::RouteSettings& present, const PathRepeats& row) {
+                                               const config::RouteSettings& present, const PathDuplicates& row) {
     const config::MatchSettings match = narrowed_match(present.match, row);
     for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
         if (above->listener == present.listener && uses_keys_of(*above, row) &&
@@ -306,7 +306,7 @@ const config::RouteSettings* keyed_route_above(const config::Settings& settings,
 }
 
 Remedy remedy_for(const config::Settings& settings, const config::RouteSettings& present,
-                  const PathRepeats& row, const std::vector<PathRepeats>& all) {
+                  const PathDuplicates& row, const std::vector<PathDuplicates>& all) {
     const config::RouteSettings* const above = keyed_route_above(settings, present, row);
     const auto moved = [&] { return Remedy{fmt::format("Route {} now gets these requests.", above->name)}; };
     if (present.idempotency && ignores_key_header(*present.idempotency, row)) {
@@ -326,7 +326,7 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
             "Identical requests are the norm on this path, as with polling, so they are probably "
             "intentional."};
     const bool by_content = content_mode_helps(present, row);
-    if (!by_content && (present.idempotency || row.repeats_with_key == 0))
+    if (!by_content && (present.idempotency || row.duplicates_with_key == 0))
         return {advice_without_lines(present, row)};
     if (present.idempotency && present.idempotency->ttl > config::kKeyTtl)
         return {
@@ -347,34 +347,34 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     return lines_for(settings, present, std::move(route), row);
 }
 
-Json repeated_paths_json(const Snapshot& snapshot) {
+Json duplicate_paths_json(const Snapshot& snapshot) {
     const std::vector<config::RouteSettings>& routes = snapshot.settings.routes;
     Json out = Json::array();
     std::size_t protected_paths = 0;
     std::size_t other_paths = 0;
-    std::vector<PathRepeats> all = snapshot.repeats->paths();
+    std::vector<PathDuplicates> all = snapshot.duplicates->paths();
     // Polling produces the most duplicates, and must not push the other paths off the list.
     std::stable_partition(all.begin(), all.end(),
-                          [](const PathRepeats& row) { return row.content_mode || !row.is_polled(); });
-    for (const PathRepeats& row : all) {
+                          [](const PathDuplicates& row) { return row.content_mode || !row.is_polled(); });
+    for (const PathDuplicates& row : all) {
         if (row.copies() == 0) continue;
         const auto route = std::ranges::find(routes, row.route, &config::RouteSettings::name);
         if (route == routes.end() || !route->is_observed()) continue;
         if (row.content_mode != (route->idempotency && route->idempotency->content())) continue;
         std::size_t& listed = row.content_mode ? protected_paths : other_paths;
         ++listed;
-        if (listed > kRepeatedPathsMax) continue;
+        if (listed > kDuplicatePathsMax) continue;
 
         const Remedy remedy = remedy_for(snapshot.settings, *route, row, all);
-        out.push_back({{"summary", repeats_sentence(row)},
+        out.push_back({{"summary", duplicates_sentence(row)},
                        {"route", row.route},
                        {"method", row.method},
                        {"path", row.path},
                        {"requests", row.requests},
-                       {"repeats", row.repeats},
+                       {"repeats", row.duplicates},
                        {"stopped", row.stopped},
                        {"under_new_key", row.under_new_key},
-                       {"details", repeats_details(*route, row)},
+                       {"details", duplicates_details(*route, row)},
                        {"advice", remedy.advice},
                        {"lines", remedy.lines}});
     }
@@ -384,10 +384,10 @@ Json repeated_paths_json(const Snapshot& snapshot) {
 }  // namespace
 
 std::uint64_t unstopped_retries(const Snapshot& snapshot) {
-    if (!snapshot.repeats) return 0;
+    if (!snapshot.duplicates) return 0;
     const std::vector<config::RouteSettings>& routes = snapshot.settings.routes;
     std::uint64_t sum = 0;
-    for (const PathRepeats& row : snapshot.repeats->paths()) {
+    for (const PathDuplicates& row : snapshot.duplicates->paths()) {
         if (row.unprotected_retries == 0) continue;
         const auto route = std::ranges::find(routes, row.route, &config::RouteSettings::name);
         if (route == routes.end() || !route->is_observed()) continue;
@@ -397,11 +397,11 @@ std::uint64_t unstopped_retries(const Snapshot& snapshot) {
     return sum;
 }
 
-Json repeats_json(const Snapshot& snapshot) {
-    if (!snapshot.repeats) return nullptr;
+Json duplicates_json(const Snapshot& snapshot) {
+    if (!snapshot.duplicates) return nullptr;
     std::uint64_t requests = 0;
     std::uint64_t with_key = 0;
-    std::uint64_t repeats = 0;
+    std::uint64_t duplicates = 0;
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {
             // In each pair of counters, element 1 counts the unblocked duplicates and element 0 the other
@@ -409,7 +409,7 @@ Json repeats_json(const Snapshot& snapshot) {
             for (const auto& [keyless, keyed] : route.observed) {
                 requests += keyless[0]->value() + keyless[1]->value() + keyed[0]->value() + keyed[1]->value();
                 with_key += keyed[0]->value() + keyed[1]->value();
-                repeats += keyless[1]->value() + keyed[1]->value();
+                duplicates += keyless[1]->value() + keyed[1]->value();
             }
         }
     }
@@ -417,8 +417,8 @@ Json repeats_json(const Snapshot& snapshot) {
         {"note", "These counts cover only this replica, since it started. Duplicates may be intentional."},
         {"requests", requests},
         {"with_key", with_key},
-        {"repeats", repeats},
-        {"paths", repeated_paths_json(snapshot)}};
+        {"repeats", duplicates},
+        {"paths", duplicate_paths_json(snapshot)}};
 }
 
 }  // namespace outrider::proxy

@@ -1,4 +1,4 @@
-#include "proxy/telemetry/repeats.h"
+#include "proxy/telemetry/duplicates.h"
 
 #include <cstdint>
 #include <string>
@@ -12,7 +12,7 @@
 #include "proxy/telemetry/body_hash.h"
 #include "proxy/telemetry/folded_path.h"
 
-namespace outrider::proxy::repeats_test {
+namespace outrider::proxy::duplicates_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -33,7 +33,7 @@ std::string folded(std::string_view path) {
     return std::string(fold_ids(path, buffer));
 }
 
-TEST(Repeats, FoldsIdsAndKeepsWords) {
+TEST(Duplicates, FoldsIdsAndKeepsWords) {
     for (const char* path :
          {"/", "/orders/", "/api/v2/line-items", "/shop.v1.Orders/PlaceOrder", "/a//b.php"})
         EXPECT_EQ(folded(path), path);
@@ -43,7 +43,7 @@ TEST(Repeats, FoldsIdsAndKeepsWords) {
         EXPECT_EQ(folded(std::string("/orders/").append(id).append("/pay")), "/orders/{id}/pay") << id;
 }
 
-TEST(Repeats, BoundsAFoldedPath) {
+TEST(Duplicates, BoundsAFoldedPath) {
     for (const char* piece : {"/", "/1", "/word"}) {
         std::string path;
         while (path.size() < 8000)
@@ -53,7 +53,7 @@ TEST(Repeats, BoundsAFoldedPath) {
     }
 }
 
-TEST(Repeats, BodyHashIsIndependentOfChunking) {
+TEST(Duplicates, BodyHashIsIndependentOfChunking) {
     const std::string body(3000, 'x');
     BodyHash hash;
     const auto value = [&](std::uint64_t seed, const std::vector<std::string_view>& slices) {
@@ -67,7 +67,7 @@ TEST(Repeats, BodyHashIsIndependentOfChunking) {
     EXPECT_NE(value(1, {all}), value(2, {all}));
 }
 
-TEST(Repeats, FormHashIsIndependentOfBoundary) {
+TEST(Duplicates, FormHashIsIndependentOfBoundary) {
     const auto value = [](const std::string& boundary, char letter, std::size_t step) {
         const std::string body =
             "--" + boundary + "\r\n\r\n" + std::string(5000, '\r') + letter + "\r\n--" + boundary + "--\r\n";
@@ -85,8 +85,8 @@ TEST(Repeats, FormHashIsIndependentOfBoundary) {
     }
 }
 
-TEST(Repeats, NamesTheHeadersThatDifferUpToABound) {
-    RepeatObserver observer(1);
+TEST(Duplicates, NamesTheHeadersThatDifferUpToABound) {
+    DuplicateObserver observer(1);
     for (std::uint64_t i = 0; i < 100; ++i) {
         const std::string name = std::string("X-").append(std::to_string(i));
         const ObservedField fields[] = {{.name = "Accept", .digest = chained_hash(0, "same")},
@@ -96,15 +96,15 @@ TEST(Repeats, NamesTheHeadersThatDifferUpToABound) {
         request.fields = fields;
         EXPECT_EQ(observer.record(request), i != 0);
     }
-    const PathRepeats path = observer.paths().at(0);
+    const PathDuplicates path = observer.paths().at(0);
     EXPECT_EQ(path.passed(PassReason::kFieldDiffers), 99u);
     EXPECT_EQ(path.differing_fields.at("x-try"), 99u);
     EXPECT_FALSE(path.differing_fields.contains("accept"));
-    EXPECT_EQ(path.differing_fields.size(), PathRepeats::kNamesMax);
+    EXPECT_EQ(path.differing_fields.size(), PathDuplicates::kNamesMax);
 }
 
-TEST(Repeats, KeepsOnlyHarmlessNamesOfCookiesUpToABound) {
-    RepeatObserver observer(1);
+TEST(Duplicates, KeepsOnlyHarmlessNamesOfCookiesUpToABound) {
+    DuplicateObserver observer(1);
     ObservedRequest request = post(1);
     request.cookies = "b=secret; secret; c2VjcmV0==; ${HOME}=1; \xff=1; a=1";
     observer.record(request);
@@ -115,12 +115,12 @@ TEST(Repeats, KeepsOnlyHarmlessNamesOfCookiesUpToABound) {
         many += std::to_string(i) + "=1;";
     request.cookies = many;
     observer.record(request);
-    EXPECT_EQ(observer.paths().at(0).cookies.size(), PathRepeats::kNamesMax);
+    EXPECT_EQ(observer.paths().at(0).cookies.size(), PathDuplicates::kNamesMax);
 }
 
-TEST(Repeats, TellsPollsFromClicksAndRetries) {
+TEST(Duplicates, TellsPollsFromClicksAndRetries) {
     const auto is_polled = [](int copies, Duration gap, Duration took, bool succeeded) {
-        RepeatObserver observer(1);
+        DuplicateObserver observer(1);
         for (std::uint64_t other = 2; other < 100; ++other)
             observer.record(post(other));
         for (int i = 0; i < copies; ++i) {
@@ -142,8 +142,8 @@ TEST(Repeats, TellsPollsFromClicksAndRetries) {
     EXPECT_FALSE(is_polled(9, 1s, 0s, false)) << "retries";
 }
 
-TEST(Repeats, TtlStartsAtTheEndOfTheEarlierRequest) {
-    RepeatObserver observer(1);
+TEST(Duplicates, TtlStartsAtTheEndOfTheEarlierRequest) {
+    DuplicateObserver observer(1);
     ObservedRequest slow = post(1);
     slow.ended += 30s;
     EXPECT_FALSE(observer.record(slow));
@@ -152,18 +152,18 @@ TEST(Repeats, TtlStartsAtTheEndOfTheEarlierRequest) {
     EXPECT_FALSE(observer.record(post(2, 51s)));
 }
 
-TEST(Repeats, FindsAKeyAfterAnyTime) {
-    RepeatObserver observer(1);
-    for (const auto& [at, repeat] : {std::pair(0h, false), std::pair(5h, true)}) {
+TEST(Duplicates, FindsAKeyAfterAnyTime) {
+    DuplicateObserver observer(1);
+    for (const auto& [at, duplicate] : {std::pair(0h, false), std::pair(5h, true)}) {
         ObservedRequest request = post(1, at);
         request.key = chained_hash(1, "key");
-        EXPECT_EQ(observer.record(request), repeat);
+        EXPECT_EQ(observer.record(request), duplicate);
     }
-    EXPECT_EQ(observer.paths().at(0).repeats_with_key, 1u);
+    EXPECT_EQ(observer.paths().at(0).duplicates_with_key, 1u);
 }
 
-TEST(Repeats, DeclinedRequestDoesNotStartATtl) {
-    RepeatObserver observer(1);
+TEST(Duplicates, DeclinedRequestDoesNotStartATtl) {
+    DuplicateObserver observer(1);
     const auto declined = [](Duration at) {
         ObservedRequest request = post(1, at);
         request.succeeded = false;
@@ -177,8 +177,8 @@ TEST(Repeats, DeclinedRequestDoesNotStartATtl) {
     EXPECT_FALSE(observer.record(post(1, 61s)));
 }
 
-TEST(Repeats, NewKeyAfterADeclinedRequestIsNotReported) {
-    RepeatObserver observer(1);
+TEST(Duplicates, NewKeyAfterADeclinedRequestIsNotReported) {
+    DuplicateObserver observer(1);
     for (const bool declined : {true, false}) {
         ObservedRequest request = post(1);
         request.key = chained_hash(1, declined ? "first" : "second");
@@ -188,28 +188,28 @@ TEST(Repeats, NewKeyAfterADeclinedRequestIsNotReported) {
     EXPECT_EQ(observer.paths().at(0).copies(), 0u);
 }
 
-TEST(Repeats, ReportsWhetherBothRequestsSucceeded) {
-    RepeatObserver observer(1);
+TEST(Duplicates, ReportsWhetherBothRequestsSucceeded) {
+    DuplicateObserver observer(1);
     for (const bool succeeded : {false, true, false, true}) {
         ObservedRequest request = post(1);
         request.succeeded = succeeded;
         observer.record(request);
     }
-    EXPECT_EQ(observer.paths().at(0).repeats, 3u);
+    EXPECT_EQ(observer.paths().at(0).duplicates, 3u);
     EXPECT_EQ(observer.paths().at(0).both_succeeded, 1u);
 }
 
-TEST(Repeats, AFullTableForgetsItsOldestDigests) {
-    RepeatObserver observer(1);
-    constexpr std::uint64_t kMany = 8 * RepeatObserver::kDigestsMax;
+TEST(Duplicates, AFullTableForgetsItsOldestDigests) {
+    DuplicateObserver observer(1);
+    constexpr std::uint64_t kMany = 8 * DuplicateObserver::kDigestsMax;
     for (std::uint64_t i = 0; i < kMany; ++i)
         ASSERT_FALSE(observer.record(post(i, Duration(i))));
     EXPECT_TRUE(observer.record(post(kMany - 100, 1s)));
     EXPECT_FALSE(observer.record(post(0, 1s)));
 }
 
-TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostDuplicates) {
-    RepeatObserver observer(1);
+TEST(Duplicates, AFloodOfPathsLeavesThePathWithTheMostDuplicates) {
+    DuplicateObserver observer(1);
     for (int i = 0; i < 3; ++i)
         observer.record(post(0));
     for (std::uint64_t i = 1; i < 4000; ++i) {
@@ -219,14 +219,14 @@ TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostDuplicates) {
         observer.record(post(i, 0s, path));
         observer.record(post(i, 0s, path));
     }
-    const std::vector<PathRepeats> paths = observer.paths();
-    EXPECT_EQ(paths.size(), RepeatObserver::kPathsMax);
+    const std::vector<PathDuplicates> paths = observer.paths();
+    EXPECT_EQ(paths.size(), DuplicateObserver::kPathsMax);
     EXPECT_EQ(paths.at(0).path, "/orders");
     EXPECT_EQ(paths.at(0).requests, 3u);
 }
 
-TEST(Repeats, WorkersThatRaceFindEachDuplicateOnce) {
-    RepeatObserver observer(1);
+TEST(Duplicates, WorkersThatRaceFindEachDuplicateOnce) {
+    DuplicateObserver observer(1);
     const auto work = [&] {
         for (std::uint64_t i = 0; i < 1000; ++i)
             observer.record(post(i));
@@ -236,8 +236,8 @@ TEST(Repeats, WorkersThatRaceFindEachDuplicateOnce) {
     EXPECT_LE(observer.paths().size(), 1u);
     other.join();
     EXPECT_EQ(observer.paths().at(0).requests, 2000u);
-    EXPECT_EQ(observer.paths().at(0).repeats, 1000u);
+    EXPECT_EQ(observer.paths().at(0).duplicates, 1000u);
 }
 
 }  // namespace
-}  // namespace outrider::proxy::repeats_test
+}  // namespace outrider::proxy::duplicates_test
