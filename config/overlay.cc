@@ -159,8 +159,8 @@ class LossReporter {
     void add(const Weakening& found, const std::string& what) {
         const bool allowed = contains(proposal_.allow, found.guardrail);
         const bool at_once = needs_now(found.guardrail);
-        const bool lacks_now = at_once && proposal_.trial;
-        if (allowed && !lacks_now) return;
+        const bool now_missing = at_once && proposal_.trial;
+        if (allowed && !now_missing) return;
 
         std::size_t& count = counts_[found.guardrail];
         ++count;

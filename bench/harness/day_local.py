@@ -31,7 +31,7 @@ admin.listen = "127.0.0.1:{admin}"
 log.access = "off"
 listener = [{{name = "in", listen = "127.0.0.1:{port}"}}]
 cluster = [{{name = "app", endpoints = ["127.0.0.1:{backend}"]}}]
-store.keys = {{kind = "log", path = "{folder}"}}
+store.keys = {{kind = "log", path = "{directory}"}}
 
 [[route]]
 name = "short"
@@ -59,11 +59,11 @@ def ask(port, method, path, fields=None):
 class Sidecar:
     """A sidecar that stores its keys in `folder`. It is stopped with SIGKILL."""
 
-    def __init__(self, program, folder, backend):
+    def __init__(self, program, directory, backend):
         taken = set()
         self.port, self.admin = free_port(taken), free_port(taken)
-        config, log = folder.with_suffix(".toml"), folder.with_suffix(".log")
-        config.write_text(CONFIG.format(admin=self.admin, port=self.port, backend=backend, folder=folder))
+        config, log = directory.with_suffix(".toml"), directory.with_suffix(".log")
+        config.write_text(CONFIG.format(admin=self.admin, port=self.port, backend=backend, directory=directory))
         self.child = Child([program, "run", "-c", config], None, log=log)
         if not all(wait_for_port(port, self.child) for port in (self.port, self.admin)):
             sys.exit(f"bench/day: outrider does not start:\n{log.read_text()}")
@@ -107,21 +107,21 @@ def fill(sidecar, options):
     return refused, sample
 
 
-def drop_from_page_cache(folder):
-    for path in folder.iterdir():
+def drop_from_page_cache(directory):
+    for path in directory.iterdir():
         with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def compare(full, options, program, folder, backend):
+def compare(full, options, program, directory, backend):
     """Returns the rows that compare fresh keys in the full store with those in an empty one."""
     keys = min(options.keys, ROUND_KEYS_MAX)
     pairs = []
     for _ in range(ROUNDS):
-        with Sidecar(options.baseline or program, folder, backend) as empty:
+        with Sidecar(options.baseline or program, directory, backend) as empty:
             pairs.append([sidecar.load(options.build, DAY, keys) for sidecar in (full, empty)])
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     rows = []
     for name, figure in ("new keys per second", "rps"), ("CPU us per new key", "cpu_us"):
         ratios = [ours[figure] / base[figure] for ours, base in pairs]
@@ -132,15 +132,15 @@ def compare(full, options, program, folder, backend):
 
 
 def measure(options, scratch, backend):
-    program, folder = f"{options.build}/cli/outrider", scratch / "full"
-    with Sidecar(program, folder, backend) as sidecar:
+    program, directory = f"{options.build}/cli/outrider", scratch / "full"
+    with Sidecar(program, directory, backend) as sidecar:
         refused, sample = fill(sidecar, options)
         lost = sum(not sidecar.replays(key) for key in sample)
         rows = [["keys refused", f"{refused:,}"], ["peak RSS", f"{sidecar.peak_mib()} MiB"],
-                ["disk use", f"{disk_bytes(folder) / 1e9:.2f} GB"]]
-    drop_from_page_cache(folder)
+                ["disk use", f"{disk_bytes(directory) / 1e9:.2f} GB"]]
+    drop_from_page_cache(directory)
     start = time.monotonic()
-    with Sidecar(program, folder, backend) as sidecar:
+    with Sidecar(program, directory, backend) as sidecar:
         ask(sidecar.admin, "GET", "/live")
         ask(sidecar.port, "GET", DAY)
         rows.append(["restart: time to /live and a response without a key",
@@ -149,7 +149,7 @@ def measure(options, scratch, backend):
         rows.append(["restart: time to the first replay",
                      f"{time.monotonic() - start:.2f} s ({run_seconds([sidecar.child.pid]):.2f} s of CPU)"])
         # While the store reads an old key from disk, other requests with an idempotency key have to wait.
-        drop_from_page_cache(folder)
+        drop_from_page_cache(directory)
         millis = []
         for key in sample[::SAMPLES]:
             start = time.monotonic()

@@ -178,8 +178,8 @@ def run(options):
     if BIN is None:
         sys.exit("bench/day: PostgreSQL is not installed (apt-get install postgresql)")
     with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="outrider-bench-"))
-        server = Server(None, folder)
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="outrider-bench-"))
+        server = Server(None, directory)
         stack.callback(server.stop)
         server.start()
         # The benchmark starts checkpoints and vacuums itself, according to the schema's clock.
@@ -188,7 +188,7 @@ def run(options):
         shop = stack.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Shop))
         threading.Thread(target=shop.serve_forever, daemon=True).start()
         stack.callback(shop.shutdown)
-        place = Place(run=folder, stores=folder, build=options.build, backend=shop.server_port)
+        place = Place(run=directory, stores=directory, build=options.build, backend=shop.server_port)
         day = Day(options, server, KeyedPeer(Variant("postgres", f'url = "{server.url}"'), place, "24h"))
         rows = list(day.take_sample())
         day.fill()

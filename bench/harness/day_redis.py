@@ -84,21 +84,21 @@ class Setup(contextlib.ExitStack):
 
     def start(self, options, shop, program, masters):
         self.options, self.program, self.nodes = options, program, []
-        self.folder = self.enter_context(tempfile.TemporaryDirectory(prefix="outrider-bench-"))
+        self.directory = self.enter_context(tempfile.TemporaryDirectory(prefix="outrider-bench-"))
         if masters == 1:
             self.add_server()
         else:
             for number in range(masters):
                 self.add_master(range(SLOTS * number // masters, SLOTS * (number + 1) // masters))
             self.wait_for_cluster()
-        place = Place(run=self.folder, stores=self.folder, build=options.build, backend=shop)
+        place = Place(run=self.directory, stores=self.directory, build=options.build, backend=shop)
         self.peer = KeyedPeer(Variant("day", f'url = "redis://127.0.0.1:{self.nodes[0].port}"'), place, "24h")
         self.sidecar = self.peer.start(None) or sys.exit("bench/day: the sidecar does not start")
         self.callback(self.sidecar.stop)
         wait_for("the store", lambda: self.peer.store()["workers_connected"])
 
     def add_server(self, *options):
-        node = Redis(None, tempfile.mkdtemp(dir=self.folder), self.program, options)
+        node = Redis(None, tempfile.mkdtemp(dir=self.directory), self.program, options)
         self.callback(node.stop)
         self.nodes.append(node)
         return node

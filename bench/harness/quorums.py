@@ -61,10 +61,10 @@ class Node:
     def disk_bytes(self):
         """Returns the bytes written to the data directory, without preallocated space."""
         total = 0
-        for folder, _, names in os.walk(self.data):
+        for parent, _, names in os.walk(self.data):
             for name in names:
                 with contextlib.suppress(OSError):  # deleted meanwhile
-                    total += data_bytes(os.path.join(folder, name))
+                    total += data_bytes(os.path.join(parent, name))
         return total
 
 

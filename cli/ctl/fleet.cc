@@ -95,8 +95,8 @@ void print_fleet(CtlRun& run, const Fleet& fleet) {
 
 int show_fleet(const FleetCommand& command) {
     store::TxnRequest read;
-    for (const std::string& folder : rollout::fleet_folders(command.prefix, command.service))
-        read.success.push_back(rollout::get(folder));
+    for (const std::string& key_prefix : rollout::fleet_key_prefixes(command.prefix, command.service))
+        read.success.push_back(rollout::get(key_prefix));
 
     CtlRun run(*command.options);
     Fleet fleet;

@@ -48,8 +48,8 @@ void redirect_output(int descriptor, const char* path) {
 
 }  // namespace
 
-Process::Process(std::filesystem::path folder, Launch launch)
-    : folder_(std::move(folder)), launch_(std::move(launch)) {}
+Process::Process(std::filesystem::path directory, Launch launch)
+    : directory_(std::move(directory)), launch_(std::move(launch)) {}
 
 void Process::start() {
     require(!pid_, "a process is started only while it does not run");
@@ -71,7 +71,7 @@ void Process::start() {
         if (::getppid() != parent) ::_exit(kCannotExecute);
         redirect_output(STDOUT_FILENO, launch_.is_server ? "/dev/null" : log.c_str());
         redirect_output(STDERR_FILENO, log.c_str());
-        if (::chdir(folder_.c_str()) == 0) ::execve("/proc/self/exe", argv.data(), envp.data());
+        if (::chdir(directory_.c_str()) == 0) ::execve("/proc/self/exe", argv.data(), envp.data());
         ::_exit(kCannotExecute);
     }
     pid_ = pid;

@@ -29,7 +29,7 @@ struct Launch {
 class Process {
   public:
     // The child runs in `folder`, and writes its output to NAME.log in that directory.
-    Process(std::filesystem::path folder, Launch launch);
+    Process(std::filesystem::path directory, Launch launch);
     ~Process() { kill(); }
     Process(const Process&) = delete;
     Process& operator=(const Process&) = delete;
@@ -57,9 +57,9 @@ class Process {
     bool is_server() const { return launch_.is_server; }
 
   private:
-    std::filesystem::path log_path() const { return folder_ / (launch_.name + ".log"); }
+    std::filesystem::path log_path() const { return directory_ / (launch_.name + ".log"); }
 
-    const std::filesystem::path folder_;
+    const std::filesystem::path directory_;
     const Launch launch_;
     std::optional<pid_t> pid_;
     std::optional<int> exit_code_;

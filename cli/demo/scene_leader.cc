@@ -61,7 +61,7 @@ const Member& other_than(const Member& member, const std::vector<Member>& member
 // Returns the fencing token of each processed payment with this reference.
 std::vector<std::uint64_t> tokens_in_journal(const Stage& stage, const std::string& reference) {
     std::vector<std::uint64_t> tokens;
-    std::ifstream lines(stage.folder() / kJournal);
+    std::ifstream lines(stage.directory() / kJournal);
     for (std::string line; std::getline(lines, line);) {
         if (line.starts_with(reference + " ")) tokens.push_back(std::stoull(line.substr(line.rfind(' '))));
     }
@@ -88,7 +88,7 @@ std::uint64_t book_payments(Stage& stage, const Member& follower, const std::str
 
 // A ledger that is frozen while it holds the journal's lock would block the other ledgers.
 void freeze_outside_lock(const Stage& stage, const Ledger& ledger) {
-    const int journal = ::open((stage.folder() / kJournal).c_str(), O_RDONLY | O_CLOEXEC);
+    const int journal = ::open((stage.directory() / kJournal).c_str(), O_RDONLY | O_CLOEXEC);
     check(journal >= 0, "cannot open the ledgers' journal");
     ::flock(journal, LOCK_EX);
     ledger.process.freeze();

@@ -57,7 +57,7 @@ Stage::Stage() {
     std::string name = std::filesystem::absolute(parent / "outrider-demo-XXXXXX");
     const bool created = ::mkdtemp(name.data()) != nullptr;
     check(created, "cannot write to " + parent.string() + "; set TMPDIR to a writable directory");
-    folder_ = name;
+    directory_ = name;
 }
 
 Stage::~Stage() {
@@ -65,11 +65,11 @@ Stage::~Stage() {
     for (const auto& [port, fd] : reserving_sockets_)
         ::close(fd);
     std::error_code ignored;
-    std::filesystem::remove_all(folder_, ignored);
+    std::filesystem::remove_all(directory_, ignored);
 }
 
 std::string Stage::write_file(const std::string& name, const std::string& text) const {
-    std::string path = folder_ / name;
+    std::string path = directory_ / name;
     std::ofstream file(path);
     file << text << std::flush;
     check(file.good(), "cannot write " + path);
@@ -93,7 +93,7 @@ Port Stage::reserve_port(Port wanted) {
 }
 
 Process& Stage::start(Launch launch) {
-    Process& process = processes_.emplace_back(folder_, std::move(launch));
+    Process& process = processes_.emplace_back(directory_, std::move(launch));
     process.start();
     return process;
 }

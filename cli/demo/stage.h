@@ -51,7 +51,7 @@ class Stage {
     Stage(const Stage&) = delete;
     Stage& operator=(const Stage&) = delete;
 
-    const std::filesystem::path& folder() const { return folder_; }
+    const std::filesystem::path& directory() const { return directory_; }
 
     // Writes a file into folder(), and returns the file's absolute path.
     std::string write_file(const std::string& name, const std::string& text) const;
@@ -79,7 +79,7 @@ class Stage {
     Tally finish(const Load& load);
 
   private:
-    std::filesystem::path folder_;
+    std::filesystem::path directory_;
     std::map<Port, int> reserving_sockets_;
     std::list<Process> processes_;
 };

@@ -35,7 +35,7 @@ inline constexpr const char* kLeaseTimeAnnotation = "outrider/lease";
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
 
 inline constexpr const char* kKeysVariable = "KEYS_URL";
-inline constexpr const char* kKeysFolder = "/run/outrider-keys";
+inline constexpr const char* kKeysDirectory = "/run/outrider-keys";
 inline constexpr const char* kServiceVariable = "SERVICE_NAME";
 inline constexpr const char* kSidecarLabel = "outrider/sidecar";
 inline constexpr const char* kServiceLabel = "outrider/service";

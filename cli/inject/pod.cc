@@ -126,7 +126,7 @@ void pass_keys_secret(const Workload& workload, const InjectPlan& plan, Json& po
 
     const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
     put_named(sidecar["env"], {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
-    put_named(sidecar["volumeMounts"], {{"name", volume}, {"mountPath", kKeysFolder}, {"readOnly", true}});
+    put_named(sidecar["volumeMounts"], {{"name", volume}, {"mountPath", kKeysDirectory}, {"readOnly", true}});
     Json& source = named_entry(pod["volumes"], volume)["secret"];
     source["secretName"] = plan.keys_secret;
     source["items"] = Json::array({{{"key", plan.keys_key}, {"path", "url"}}});

@@ -136,7 +136,7 @@ std::string idempotency_table(const InjectPlan& plan) {
 
 std::string shared_store_table() {
     return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\npassword_file = \"{}/url\"\n", kKeysVariable,
-                       kKeysFolder);
+                       kKeysDirectory);
 }
 
 // These routes have no leader_guard, and come before the route that has one.

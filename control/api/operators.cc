@@ -8,10 +8,10 @@ namespace {
 template <typename T, typename... Listed>
 constexpr bool kAmong = (std::is_same_v<T, Listed> || ...);
 
-constexpr const char* kConfigurationFolders[] = {"versions/", "rollouts/"};
+constexpr const char* kConfigurationKeyPrefixes[] = {"versions/", "rollouts/"};
 
-bool reaches_into(const store::KeyRange& range, const std::string& folder) {
-    return range.key.starts_with(folder) || range.contains(folder);
+bool reaches_into(const store::KeyRange& range, const std::string& key_prefix) {
+    return range.key.starts_with(key_prefix) || range.contains(key_prefix);
 }
 
 // Visits a request or one of its parts. Each overload returns true if that part is reserved for operators.
@@ -22,8 +22,8 @@ struct NeedsOperator {
 
     bool operator()(const store::KeyRange& range) const {
         for (const std::string& prefix : prefixes) {
-            for (const char* const folder : kConfigurationFolders) {
-                if (reaches_into(range, prefix + folder)) return true;
+            for (const char* const key_prefix : kConfigurationKeyPrefixes) {
+                if (reaches_into(range, prefix + key_prefix)) return true;
             }
         }
         return belongs_to && !belongs_to(service_of(range, prefixes));
@@ -63,13 +63,13 @@ struct NeedsOperator {
 
 std::string service_of(const store::KeyRange& range, std::span<const std::string> prefixes) {
     for (const std::string& prefix : prefixes) {
-        for (const char* const name : kServiceFolders) {
-            const std::string folder = prefix + name;
-            const std::size_t slash = range.key.find('/', folder.size());
-            if (!range.key.starts_with(folder) || slash == std::string::npos) continue;
+        for (const char* const name : kServiceKeyPrefixes) {
+            const std::string key_prefix = prefix + name;
+            const std::size_t slash = range.key.find('/', key_prefix.size());
+            if (!range.key.starts_with(key_prefix) || slash == std::string::npos) continue;
             const std::string service_path = range.key.substr(0, slash);
             const std::string first_key_after = service_path + char{'/' + 1};
-            return range.contains(first_key_after) ? "" : service_path.substr(folder.size());
+            return range.contains(first_key_after) ? "" : service_path.substr(key_prefix.size());
         }
     }
     return {};

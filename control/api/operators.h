@@ -21,7 +21,7 @@ inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver:
 using BelongsTo = std::function<bool(const std::string& name)>;
 
 // A service owns the keys below PREFIX + DIRECTORY + "NAME/", for each of these key directories.
-inline constexpr const char* kServiceFolders[] = {"registry/", "reports/", "seen/", "leadership/"};
+inline constexpr const char* kServiceKeyPrefixes[] = {"registry/", "reports/", "seen/", "leadership/"};
 
 // Returns the name of the service that owns every key in the range, or "" if no single service does.
 std::string service_of(const store::KeyRange& range, std::span<const std::string> prefixes);

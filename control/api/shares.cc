@@ -31,8 +31,8 @@ bool Shares::reserve(const Charges& charges, store::Store& store) {
     for (const auto& [service, bytes] : charges) {
         std::uint64_t total = bytes + in_flight_[service];
         for (const std::string& prefix : options_.prefixes) {
-            for (const char* const folder : kServiceFolders) {
-                const store::Store::Usage usage = store.usage((prefix + folder).append(service).append("/"));
+            for (const char* const key_prefix : kServiceKeyPrefixes) {
+                const store::Store::Usage usage = store.usage((prefix + key_prefix).append(service).append("/"));
                 total += full ? usage.bytes : usage.newest_bytes;
             }
         }

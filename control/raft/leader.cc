@@ -158,9 +158,9 @@ void Core::maybe_commit() {
     }
 
     for (Progress& peer : peers_) {
-        const bool lacks_commit_index =
+        const bool commit_index_missing =
             peer.state() == Progress::State::kReplicate && peer.commit_sent < commit_;
-        send_appends(peer, lacks_commit_index);
+        send_appends(peer, commit_index_missing);
     }
     start_read_round();
 }

@@ -82,8 +82,8 @@ bool Coordinator::leaders_have_tried(bool overdue) {
     for (const std::string& group : changed_groups()) {
         const GroupTrial trial = trial_of(group);
         if (trial.tried) continue;
-        const bool lacks_leader = trial.requested && (!trial.led || !trial.recruit.empty());
-        (lacks_leader ? leaderless : idle).push_back(group);
+        const bool leader_missing = trial.requested && (!trial.led || !trial.recruit.empty());
+        (leader_missing ? leaderless : idle).push_back(group);
     }
 
     if (leaderless.empty()) {

@@ -14,7 +14,7 @@ namespace {
 
 using Severity = Fleet::Severity;
 
-constexpr const char* kFleetFolders[] = {"registry/", "reports/", "seen/", "rollouts/"};
+constexpr const char* kFleetKeyPrefixes[] = {"registry/", "reports/", "seen/", "rollouts/"};
 
 // A sidecar raises these two alerts itself.
 constexpr std::string_view kNotReady = AlertKind("sidecar_not_ready").row.id;
@@ -54,8 +54,8 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
     for (const store::KeyValue& entry : reply.keys) {
         std::string_view key = entry.key;
         if (!take_prefix(key, prefix)) continue;
-        const std::string_view folder = key.substr(0, key.find('/') + 1);
-        key.remove_prefix(folder.size());
+        const std::string_view key_prefix = key.substr(0, key.find('/') + 1);
+        key.remove_prefix(key_prefix.size());
         const std::size_t slash = key.find('/');
         if (slash == std::string_view::npos) continue;
         const std::string_view service = key.substr(0, slash);
@@ -63,14 +63,14 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
         // Rollouts and callers also ignore a key that is nested more deeply.
         if (name.find('/') != std::string_view::npos) continue;
 
-        if (folder == "registry/") out[service].sidecars[name].registration = &entry.value;
-        if (folder == "reports/") out[service].sidecars[name].report = &entry.value;
-        if (folder == "seen/") out[service].sidecars[name].seen = &entry.value;
-        if (folder == "rollouts/" && name == "current") {
+        if (key_prefix == "registry/") out[service].sidecars[name].registration = &entry.value;
+        if (key_prefix == "reports/") out[service].sidecars[name].report = &entry.value;
+        if (key_prefix == "seen/") out[service].sidecars[name].seen = &entry.value;
+        if (key_prefix == "rollouts/" && name == "current") {
             decode(entry.value, out[service].current);
             out[service].current_damaged = out[service].current.id.number == 0;
         }
-        if (folder == "rollouts/" && name == "next") decode(entry.value, out[service].next.emplace());
+        if (key_prefix == "rollouts/" && name == "next") decode(entry.value, out[service].next.emplace());
     }
     return out;
 }
@@ -215,10 +215,10 @@ void Fleet::add_silent_voter(std::string_view name) {
     if (silent_voters.size() < kLinesMax) silent_voters.push_back(shown_name(name));
 }
 
-std::vector<std::string> fleet_folders(const std::string& prefix, const std::string& service) {
+std::vector<std::string> fleet_key_prefixes(const std::string& prefix, const std::string& service) {
     std::vector<std::string> out;
-    for (const char* const folder : kFleetFolders)
-        out.push_back(prefix + folder + (service.empty() ? "" : service + "/"));
+    for (const char* const key_prefix : kFleetKeyPrefixes)
+        out.push_back(prefix + key_prefix + (service.empty() ? "" : service + "/"));
     return out;
 }
 

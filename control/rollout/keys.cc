@@ -417,17 +417,17 @@ View Keys::view_of(const TxnResult& reply) const {
     View out;
     out.revision = reply.revision;
     for (const store::KeyValue& entry : reply.keys) {
-        const std::string folder = entry.key.substr(0, entry.key.rfind('/') + 1);
-        const std::string name = entry.key.substr(folder.size());
-        if (folder == registry()) {
+        const std::string key_prefix = entry.key.substr(0, entry.key.rfind('/') + 1);
+        const std::string name = entry.key.substr(key_prefix.size());
+        if (key_prefix == registry()) {
             take(entry, out.sidecars[name].registration);
-        } else if (folder == reports()) {
+        } else if (key_prefix == reports()) {
             take(entry, out.sidecars[name].report);
         } else if (entry.key == next()) {
             take(entry, out.next);
         } else if (entry.key == current()) {
             take(entry, out.current);
-        } else if (const auto number = parse_decimal(name); number && folder == versions()) {
+        } else if (const auto number = parse_decimal(name); number && key_prefix == versions()) {
             take(entry, out.versions[*number]);
         }
     }

@@ -142,7 +142,7 @@ class Store {
 
     // Returns the size of the keys with the prefix `folder`, which must end with '/'. The first call scans
     // these keys. From then on, the store keeps that prefix's totals up to date.
-    Usage usage(const std::string& folder);
+    Usage usage(const std::string& key_prefix);
 
     // Returns all changes from max(compacted(), 1) on, in order, preceded by those not yet collected.
     const std::deque<Record*>& history() const { return history_; }

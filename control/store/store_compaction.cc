@@ -15,11 +15,11 @@ std::size_t Store::history_position(Revision from) const {
     return static_cast<std::size_t>(at - history_.begin());
 }
 
-Store::Usage Store::usage(const std::string& folder) {
-    const auto [found, added] = usage_.try_emplace(folder);
+Store::Usage Store::usage(const std::string& key_prefix) {
+    const auto [found, added] = usage_.try_emplace(key_prefix);
     Usage& out = found->second;
     if (!added) return out;
-    for (auto at = index_.lower_bound(folder); at.valid() && at.record()->key().starts_with(folder);
+    for (auto at = index_.lower_bound(key_prefix); at.valid() && at.record()->key().starts_with(key_prefix);
          at.next()) {
         if (!at.record()->tombstone()) out.newest_bytes += at.record()->charge();
         for (const Record* record = at.record(); record != nullptr; record = record->prev())
@@ -40,10 +40,10 @@ void Store::account_for(const Record* before, const Record& record) {
     ++records_;
     if (record.tombstone()) history_bytes_ += record.charge();
     if (before != nullptr && !before->tombstone()) history_bytes_ += before->charge();
-    for_each_usage(record.key(), [&](Usage& folder) {
-        folder.bytes += record.charge();
-        if (!record.tombstone()) folder.newest_bytes += record.charge();
-        if (before != nullptr && !before->tombstone()) folder.newest_bytes -= before->charge();
+    for_each_usage(record.key(), [&](Usage& key_prefix) {
+        key_prefix.bytes += record.charge();
+        if (!record.tombstone()) key_prefix.newest_bytes += record.charge();
+        if (before != nullptr && !before->tombstone()) key_prefix.newest_bytes -= before->charge();
     });
 }
 
@@ -51,7 +51,7 @@ void Store::drop(Record* record) {
     bytes_ -= record->charge();
     history_bytes_ -= record->charge();
     --records_;
-    for_each_usage(record->key(), [&](Usage& folder) { folder.bytes -= record->charge(); });
+    for_each_usage(record->key(), [&](Usage& key_prefix) { key_prefix.bytes -= record->charge(); });
     Record::release(record);
 }
 

@@ -183,10 +183,10 @@ BatchAdmission::Decision BatchAdmission::decide(std::string_view body, std::stri
     if (shape_.format == BatchFormat::kJsonField) return decide_field(body);
     if (!is_lines(shape_.format)) return decide_value(trim_json(body));
 
-    auto [count, text, lacks_timestamp] = shape_.format == BatchFormat::kInflux
+    auto [count, text, timestamp_missing] = shape_.format == BatchFormat::kInflux
                                               ? joinable_points(body, timestamp)
                                               : JoinablePoints{joinable_lines(body), std::string(body)};
-    if (lacks_timestamp) return {.fit = BatchFit::kBypass, .why_alone = BatchOutcome::kTimestamp};
+    if (timestamp_missing) return {.fit = BatchFit::kBypass, .why_alone = BatchOutcome::kTimestamp};
     if (count == 0) return {.fit = BatchFit::kBypass};
     return {.fit = BatchFit::kMember, .item = {.text = std::move(text), .count = count}};
 }

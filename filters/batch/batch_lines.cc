@@ -95,7 +95,7 @@ JoinablePoints joinable_points(std::string_view body, std::string_view timestamp
         if (given == PointTime::kUnclear) return {};
         ++points.count;
         if (given == PointTime::kGiven) continue;
-        if (timestamp.empty()) return {.lacks_timestamp = true};
+        if (timestamp.empty()) return {.timestamp_missing = true};
 
         const auto end = static_cast<std::size_t>(line.data() - body.data()) + line.size();
         points.text.append(body, copied, end - copied).append(" ").append(timestamp);

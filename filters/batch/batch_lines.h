@@ -27,7 +27,7 @@ struct JoinablePoints {
     std::string text{};
 
     // True if the body must be sent alone because a point needs a timestamp, and the caller gave none.
-    bool lacks_timestamp = false;
+    bool timestamp_missing = false;
 };
 
 // Works like joinable_lines() for InfluxDB's line protocol, and adds `timestamp` to each point that has none.

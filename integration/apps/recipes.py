@@ -20,7 +20,7 @@ from harness.wire import RawClient
 
 SERVERS = DOCS / "guides/servers.md"
 SIDECAR_PORT = 8080
-STRANGER = "192.0.2.9"
+UNTRUSTED = "192.0.2.9"
 PATIENCE = 60
 _numbers = itertools.count()
 
@@ -145,9 +145,9 @@ def follow(name, more=lambda journal: None):
         wait_until(lambda: accepts(SIDECAR_PORT) and accepts(server_port), PATIENCE,
                    f"both ports; see {terminal.log_path}")
 
-        subprocess.run(["ip", "address", "add", f"{STRANGER}/32", "dev", "lo"], check=True)
+        subprocess.run(["ip", "address", "add", f"{UNTRUSTED}/32", "dev", "lo"], check=True)
         # An untrusted client cannot spoof its address, but a local proxy may report its client's address.
-        for source, client in (STRANGER, STRANGER), (ADDRESS, "203.0.113.7"):
+        for source, client in (UNTRUSTED, UNTRUSTED), (ADDRESS, "203.0.113.7"):
             request_id, response = request(fields=[("X-Forwarded-For", "203.0.113.7")], source=source)
             assert response.one("x-release") == b"release-1", response
             records = wait_until(lambda: journal.received(request_id), what="the application's record")

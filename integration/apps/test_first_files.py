@@ -97,12 +97,12 @@ def test_readme_command_and_config_share_keys_across_directories(tmp_path):
 
 
 def test_the_command_warns_only_when_it_creates_a_store_at_a_relative_path(tmp_path):
-    class InFolder(FirstCommand):
+    class InDirectory(FirstCommand):
         def command(self):
             return ["env", "-C", str(tmp_path), *super().command()]
 
     def log_of_start(home):
-        with InFolder(free_port(), home) as sidecar:
+        with InDirectory(free_port(), home) as sidecar:
             wait_until(lambda: " serves with " in sidecar.log(None), what="the last line of the start")
             return sidecar.log(None)
 

@@ -34,10 +34,10 @@ FAULTY = {
 
 def make_server(name):
     if name in FAULTY:
-        folder, command, _ = FAULTY[name]
+        directory, command, _ = FAULTY[name]
         if not shutil.which(command.split()[0], path=PATH):
             pytest.skip(f"{name} is not installed (scripts/setup nightly)")
-        server = Server(folder, command)
+        server = Server(directory, command)
     elif name == "go":
         server = Server(name, "./main")
         subprocess.run(["go", "build", "main.go"], cwd=server.directory, check=True)

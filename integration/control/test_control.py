@@ -483,7 +483,7 @@ def refusal(node):
 @pytest.mark.slow
 def test_a_foreign_data_directory_is_refused():
     quorum = Quorum().start()
-    stranger = Quorum(1)
+    untrusted = Quorum(1)
     try:
         quorum.nodes[0].put("x", "y")
         first = quorum.nodes[0]
@@ -515,7 +515,7 @@ def test_a_foreign_data_directory_is_refused():
         assert quorum.nodes[2].range("x") == {"x": "y"}
     finally:
         quorum.stop()
-        stranger.stop()
+        untrusted.stop()
 
 
 def test_a_refused_start_bootstraps_no_cluster():

@@ -95,10 +95,10 @@ def test_a_stopped_node_gives_its_snapshot_and_its_whole_log(node, file):
 def test_data_and_backups_may_be_read_only(node):
     node.kill()
     with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        folder.chmod(0o777)
-        data, backup = shutil.copytree(node.data, folder / "data"), folder / "backup"
-        for path in folder.rglob("*"):
+        directory = pathlib.Path(name)
+        directory.chmod(0o777)
+        data, backup = shutil.copytree(node.data, directory / "data"), directory / "backup"
+        for path in directory.rglob("*"):
             path.chmod(0o555)
         assert keys_of(run_unprivileged("ctl", "--json", "snapshot", "save", backup, "--data", data)) == 1
         backup.chmod(0o444)

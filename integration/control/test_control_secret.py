@@ -188,20 +188,20 @@ def test_a_peer_needs_the_secret(joins):
 
 @pytest.mark.realtime
 def test_a_joining_node_survives_garbage_behind_a_nonce():
-    with socket.create_server(("127.0.0.1", 0)) as stranger:
-        stranger.settimeout(DEADLINE)
+    with socket.create_server(("127.0.0.1", 0)) as untrusted:
+        untrusted.settimeout(DEADLINE)
         port = free_port()
-        peers = {"core-0": f"127.0.0.1:{stranger.getsockname()[1]}", "core-1": f"127.0.0.1:{port}"}
+        peers = {"core-0": f"127.0.0.1:{untrusted.getsockname()[1]}", "core-1": f"127.0.0.1:{port}"}
         joiner = ControlNode("core-1", free_port(), port, peers, join=True, secret=QUORUM_SECRET)
         joiner.ready = lambda: True  # a joining node does not listen yet
         joiner.start()
         try:
-            with stranger.accept()[0] as call, contextlib.suppress(ConnectionError):
+            with untrusted.accept()[0] as call, contextlib.suppress(ConnectionError):
                 frame_with_a_nonce = call.recv(1 << 16)
                 call.sendall(frame_with_a_nonce + b"\xff")
                 call.recv(1 << 16)
                 call.sendall(b"\xff" * 8)
-            next_call, _ = stranger.accept()
+            next_call, _ = untrusted.accept()
             next_call.close()
         finally:
             joiner.kill()
@@ -263,13 +263,13 @@ class Forger(FarLink):
                                           pytest.param(1, b"\x1a", id="a ping after the handshake")])
 def test_attacker_at_a_peer_address_cannot_stop_a_node(target, kind):
     quorum = Quorum(2, secret=QUORUM_SECRET)
-    with Forger(quorum.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as stranger:
+    with Forger(quorum.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as untrusted:
         # Give the first node a dead address, so that only the first node can open a connection.
-        quorum.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{stranger.port}"})
+        quorum.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{untrusted.port}"})
         try:
             for one in quorum.nodes:
                 one.start()
-            wait_until(lambda: stranger.forged >= 4 or len(quorum.alive()) < 2, DEADLINE, "forged frames")
+            wait_until(lambda: untrusted.forged >= 4 or len(quorum.alive()) < 2, DEADLINE, "forged frames")
             assert quorum.alive() == quorum.nodes
         finally:
             quorum.stop()

@@ -9,7 +9,7 @@ from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.control.quorum import QUORUM_SECRET, Quorum, Refused, refused, text
 from harness.control.tls_node import CORE, TlsNode, files_of
-from harness.protocols.pki import ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar
+from harness.protocols.pki import ADMIN, DOMAIN, LEDGER, ROOT, UNTRUSTED, WEB, TlsClient, TlsSidecar
 from harness.sidecar import Sidecar, app, ask, cluster, route, run, wait_until
 from harness.wire import RawClient
 
@@ -41,7 +41,7 @@ def test_ctl_works_over_tls(node, tmp_path):
     assert ctl(node, "snapshot", "save", tmp_path / "backup").returncode == 0
     denied = ctl(node, "snapshot", "save", tmp_path / "denied", own=WEB)
     assert denied.returncode == 1 and "`operators`" in denied.stderr and "{" not in denied.stderr, denied
-    for own, more, words in [(None, [], "expects TLS"), (STRANGER.issue(ADMIN.name), [], "unknown ca"),
+    for own, more, words in [(None, [], "expects TLS"), (UNTRUSTED.issue(ADMIN.name), [], "unknown ca"),
                              (ADMIN, ["--server-name", WEB.name], "not valid for the server's name")]:
         done = ctl(node, *more, "--timeout", "1s", "kv", "get", "a", own=own)
         assert (done.returncode, done.stdout) == (1, "") and words in done.stderr, done
@@ -134,18 +134,18 @@ def test_a_sidecar_writes_only_its_services_keys():
             assert refused(one.put, key, "x") == DENIED
             assert refused(one.call, "/kv/deleterange", {"key": text(key)}) == DENIED
             assert refused(one.call, "/lock/lock", {"name": text(key)})[1] == DENIED[1]
-        for folder in ("outrider/registry", "outrider/reports", "outrider/seen", "outrider/leadership"):
+        for directory in ("outrider/registry", "outrider/reports", "outrider/seen", "outrider/leadership"):
             for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
-                assert refused(one.put, f"{folder}/{key}", "x") == DENIED, key
-            for first, end in [("/shop/", folder + "/shop1"), ("/shop/", "\0"), ("", folder + "/shop0")]:
+                assert refused(one.put, f"{directory}/{key}", "x") == DENIED, key
+            for first, end in [("/shop/", directory + "/shop1"), ("/shop/", "\0"), ("", directory + "/shop0")]:
                 assert refused(one.call, "/kv/deleterange",
-                               {"key": text(folder + first), "range_end": text(end)}) == DENIED
-            assert refused(one.put, f"{folder}/shop/b", "x", lease=lease) == DENIED
+                               {"key": text(directory + first), "range_end": text(end)}) == DENIED
+            assert refused(one.put, f"{directory}/shop/b", "x", lease=lease) == DENIED
             assert refused(one.call, "/lock/lock",
-                           {"name": text(f"{folder}/shop"), "lease": lease})[1] == DENIED[1]
-            one.put(f"{folder}/shop/b", "x")
+                           {"name": text(f"{directory}/shop"), "lease": lease})[1] == DENIED[1]
+            one.put(f"{directory}/shop/b", "x")
             assert one.call("/kv/deleterange",
-                            {"key": text(f"{folder}/shop/"), "range_end": text(f"{folder}/shop0")})["deleted"]
+                            {"key": text(f"{directory}/shop/"), "range_end": text(f"{directory}/shop0")})["deleted"]
         assert refused(one.call, "/lease/revoke",
                        {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
         one.caller = bank
@@ -206,7 +206,7 @@ def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
 
 @pytest.mark.parametrize("mistake", ["no secret", "wrong secret", "no TLS", "wrong certificate"])
 def test_a_new_sidecar_that_the_control_plane_refuses_stays_unready(mistake):
-    own = STRANGER.issue(WEB.name) if mistake == "wrong certificate" else WEB
+    own = UNTRUSTED.issue(WEB.name) if mistake == "wrong certificate" else WEB
     control = {"tls": "off" if mistake == "no TLS" else "mutual"}
     if mistake != "no secret":
         control["secret"] = "w" * 32 if mistake == "wrong secret" else QUORUM_SECRET

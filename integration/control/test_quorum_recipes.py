@@ -37,8 +37,8 @@ class Machine(Process):
         self.control = self.file["control"]
         self.control["name"] = f"core-{number - 1}"
         self.probes = "127.0.0.1:2379"
-        for folder in "var/lib", "run", "bin":
-            (self.directory / folder).mkdir(parents=True)
+        for directory in "var/lib", "run", "bin":
+            (self.directory / directory).mkdir(parents=True)
         (self.directory / "bin/outrider").symlink_to(PROGRAM)
         self.namespace = namespace_or_skip(files={path: self.path(path) for path in ("/var/lib", "/run")})
         subprocess.run([*switch.prefix, "sh", "-ec",

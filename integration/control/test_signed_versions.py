@@ -189,8 +189,8 @@ def attack(service, key):
     """Attackers who have the gossip key offer three commits: an old one, one for another prefix, and one
     signed with another key."""
     before = service.words()
-    stranger = SigningKey(service.directory / "stranger")
-    for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99), (stranger, "outrider/", 99)):
+    untrusted = SigningKey(service.directory / "stranger")
+    for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99), (untrusted, "outrider/", 99)):
         with Service(KINDS["outrider"](1), network=service.network) as other:
             # The attacker needs a name and a machine of its own.
             other.all_sidecars += service.all_sidecars

@@ -185,8 +185,8 @@ def save(store, dump):
     if store.redis:
         store.redis.ask("CONFIG", "SET", "aof-use-rdb-preamble", "no")
         store.redis.ask("BGREWRITEAOF")
-        folder = pathlib.Path(store.redis.directory)
-        shutil.copy(wait_until(lambda: next(folder.rglob("*.base.aof"), None), DEADLINE, "the dump"), dump)
+        directory = pathlib.Path(store.redis.directory)
+        shutil.copy(wait_until(lambda: next(directory.rglob("*.base.aof"), None), DEADLINE, "the dump"), dump)
     elif store.postgres:
         sql = subprocess.check_output([f"{postgres.BIN}/pg_dump", "--column-inserts",
                                        store.postgres.url("postgres")], text=True)
@@ -198,7 +198,7 @@ def save(store, dump):
 sends_receipt = status(201, RECEIPT, [(b"Location", b"/payments/1")])
 
 
-def write_keys(kind, folder):
+def write_keys(kind, directory):
     with StoreKind(kind) as store, endpoints(closes, sends_receipt) as (broken_app, app):
         with sidecar_with(store, keyed_body(broken_app.port)) as sidecar:
             assert post_as(sidecar, "cut").status == 502
@@ -213,10 +213,10 @@ def write_keys(kind, folder):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             assert_is_receipt(post_as(sidecar, "encrypted"))
             sidecar.stop()
-        save(store, folder / kind)
+        save(store, directory / kind)
 
 
-def write_packs(folder):
+def write_packs(directory):
     """Writes a store with packs. A small store has small packs, so a few more keys push the first two keys
     out of the log and into a pack."""
     with StoreKind("log", max_memory="1MiB") as store, endpoints(sends_receipt) as (app,):
@@ -228,10 +228,10 @@ def write_packs(folder):
             sidecar.stop()
         assert [path.suffix for path in store.directory.iterdir()
                 if b"packed" in path.read_bytes()] == [".keys"], "only a pack has the key"
-        save(store, folder / "packs")
+        save(store, directory / "packs")
 
 
-def write_quorum(folder):
+def write_quorum(directory):
     """Writes a node's data. A temporary second node ensures that the data includes the `peers` file and a
     membership change."""
     quorum = Quorum(2, snapshot_entries=100).start()
@@ -248,15 +248,15 @@ def write_quorum(folder):
     node.put("deleted", "z")
     node.call("/kv/txn", {"success": [{"request_put": {"key": text("in the log"), "value": text("y")}},
                                       {"request_delete_range": {"key": text("deleted")}}]})
-    assert ctl_at([node], "snapshot", "save", folder / "quorum-backup").returncode == 0
+    assert ctl_at([node], "snapshot", "save", directory / "quorum-backup").returncode == 0
     node.stop_keeping_data()
-    shutil.copytree(node.data, folder / "quorum")
-    (folder / "quorum-address").write_text(quorum.peers[node.node_name])
+    shutil.copytree(node.data, directory / "quorum")
+    (directory / "quorum-address").write_text(quorum.peers[node.node_name])
     quorum.stop()
 
 
-def write_rollout(folder):
-    folder.mkdir()
+def write_rollout(directory):
+    directory.mkdir()
     with Service(OutriderCluster(1)) as service:
         signing_key = SigningKey(service.directory / "rollout.key")
         sidecar = sidecar_that_trusts(service, signing_key.public).start()
@@ -265,9 +265,9 @@ def write_rollout(folder):
         sidecar.end()
         entries = service.quorum.ok("/v3/kv/range", under("outrider/"))["kvs"]
         lasting = {plain(entry["key"]): plain(entry["value"]) for entry in entries if "lease" not in entry}
-        (folder / "keys").write_text(json.dumps(lasting, indent=2))
-        (folder / "public-key").write_text(signing_key.public)
-        shutil.copytree(sidecar.state, folder / "state")
+        (directory / "keys").write_text(json.dumps(lasting, indent=2))
+        (directory / "public-key").write_text(signing_key.public)
+        shutil.copytree(sidecar.state, directory / "state")
 
 
 def without_owner(member):
@@ -277,15 +277,15 @@ def without_owner(member):
 
 
 def write(release):
-    with tempfile.TemporaryDirectory() as folder, clock.virtual():
+    with tempfile.TemporaryDirectory() as directory, clock.virtual():
         clock.advance(WRITTEN_AT - clock.wall())
         for kind in STORES:
-            write_keys(kind, pathlib.Path(folder))
-        write_packs(pathlib.Path(folder))
-        write_quorum(pathlib.Path(folder))
-        write_rollout(pathlib.Path(folder, "rollout"))
+            write_keys(kind, pathlib.Path(directory))
+        write_packs(pathlib.Path(directory))
+        write_quorum(pathlib.Path(directory))
+        write_rollout(pathlib.Path(directory, "rollout"))
         with tarfile.open(HERE / f"{release}.tar.gz", "x:gz") as archive:
-            archive.add(folder, ".", filter=without_owner)
+            archive.add(directory, ".", filter=without_owner)
 
 
 if __name__ == "__main__":

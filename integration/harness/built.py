@@ -14,8 +14,8 @@ BUILD = pathlib.Path(PROGRAM).parent.parent
 def program_for_any_user():
     """Yields a copy of the program that any user can run. The repository and its build directory may not be
     accessible to other users."""
-    with tempfile.TemporaryDirectory() as folder:
-        copy = shutil.copy(PROGRAM, folder)
-        for each in folder, copy:
+    with tempfile.TemporaryDirectory() as directory:
+        copy = shutil.copy(PROGRAM, directory)
+        for each in directory, copy:
             os.chmod(each, 0o755)
         yield copy

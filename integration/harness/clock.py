@@ -30,12 +30,12 @@ _calls = itertools.count(step=10)  # nanoseconds
 def virtual():
     """Gives this process, and the children that it starts meanwhile, a new virtual clock."""
     global _shared
-    with tempfile.TemporaryDirectory(prefix="clock-") as folder:
+    with tempfile.TemporaryDirectory(prefix="clock-") as directory:
         # Some children run as another user, and LD_PRELOAD cannot name a path with spaces.
-        library = shutil.copy(PROGRAMS / "libvirtual_clock.so", folder)
-        path = pathlib.Path(folder, "clock")
+        library = shutil.copy(PROGRAMS / "libvirtual_clock.so", directory)
+        path = pathlib.Path(directory, "clock")
         path.write_bytes(bytes(5 * 8))
-        for each in folder, library, path:
+        for each in directory, library, path:
             os.chmod(each, 0o755)
         with open(path, "r+b") as file:
             _shared = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")

@@ -194,14 +194,14 @@ def test_new_session_is_replayed_only_to_a_waiting_duplicate_from_the_same_addre
         sidecar, guest = subject.serve(app.port), end_user()
         with posted(sidecar, fields=guest + at(1)) as first:
             wait_until(lambda: gate.waiting == 1)
-            with posted(sidecar, fields=guest + at(2)) as stranger:
+            with posted(sidecar, fields=guest + at(2)) as untrusted:
                 wait_until(lambda: waiting(sidecar) == 1)
                 gate.open()
                 wait_until(lambda: second_gate.waiting == 1)
                 with posted(sidecar, fields=guest + at(2)) as copy:
                     wait_until(lambda: waiting(sidecar) == 1)
                     second_gate.open()
-                    responses = [one.response() for one in (first, stranger, copy)]
+                    responses = [one.response() for one in (first, untrusted, copy)]
         assert list(map(executed, responses)) == [True, True, False]
         assert all(executed(post(sidecar, fields=guest + at(2))) for _ in range(2))
 

@@ -36,10 +36,10 @@ def shop(tmp_path):
             server.terminate()
 
 
-def double_click(port, folder, copy_waits=lambda: False):
+def double_click(port, directory, copy_waits=lambda: False):
     """Returns the number of orders, once the visitor sees the confirmation."""
     def orders():
-        return len((folder / "orders").read_text().splitlines())
+        return len((directory / "orders").read_text().splitlines())
 
     def shows(text):
         return text in browser.run("return document.documentElement?.innerText ?? ''")
@@ -47,12 +47,12 @@ def double_click(port, folder, copy_waits=lambda: False):
     with Browser(awaits_pages=False) as browser:
         browser.open(f"http://127.0.0.1:{port}/")
         wait_until(lambda: shows("Order"), DEADLINE, "the form")
-        browser.picture(folder / "form.png")  # clicks need a painted page
+        browser.picture(directory / "form.png")  # clicks need a painted page
         browser.click(100, 100)
         wait_until(lambda: orders() == 1, DEADLINE, "the first click")
         browser.click(100, 100, count=2)
         wait_until(lambda: orders() == 2 or copy_waits(), DEADLINE, "the second click")
-        (folder / "gate").touch()
+        (directory / "gate").touch()
         wait_until(lambda: shows("Thank you for your order"), DEADLINE, "the confirmation")
     return orders()
 

@@ -19,8 +19,8 @@ def secrets_in(store):
         rows = store.postgres.sql("SELECT headers || body FROM outrider.keys WHERE body IS NOT NULL")
         stored = b"".join(response for response, in rows)
     else:
-        folder = pathlib.Path(store.redis.directory if store.redis else store.directory)
-        stored = b"".join(file.read_bytes() for file in folder.rglob("*") if file.is_file())
+        directory = pathlib.Path(store.redis.directory if store.redis else store.directory)
+        stored = b"".join(file.read_bytes() for file in directory.rglob("*") if file.is_file())
     return [word for word in (b"COOKIE-EXAMPLE", b"TOKEN-EXAMPLE") if word in stored]
 
 

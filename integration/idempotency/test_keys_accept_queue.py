@@ -30,13 +30,13 @@ def subject(running):
 class Listener:
     """A listening socket that accepts connections only when the test asks it to."""
 
-    def __init__(self, kind="ipv4", folder=None):
+    def __init__(self, kind="ipv4", directory=None):
         port = free_port()
         self.family, self.address, self.endpoint = {
             "ipv4": (socket.AF_INET, ("127.0.0.1", port), f"127.0.0.1:{port}"),
             "ipv6": (socket.AF_INET6, ("::1", port), f"[::1]:{port}"),
             "mapped": (socket.AF_INET6, ("::ffff:127.0.0.1", port), f"127.0.0.1:{port}"),
-            "unix": (socket.AF_UNIX, f"{folder}/app", f"unix:{folder}/app")}[kind]
+            "unix": (socket.AF_UNIX, f"{directory}/app", f"unix:{directory}/app")}[kind]
 
     def __enter__(self):
         is_ipv6 = self.family == socket.AF_INET6
@@ -69,14 +69,14 @@ class Listener:
 
 @pytest.mark.parametrize("kind", ["ipv4", "ipv6", "mapped", "unix"])
 def test_queued_payments_go_to_the_restarted_service(subject, kind, tmp_path_factory):
-    folder = tmp_path_factory.mktemp("s")
+    directory = tmp_path_factory.mktemp("s")
     with contextlib.ExitStack() as stack:
-        with Listener(kind, folder) as app:
+        with Listener(kind, directory) as app:
             sidecar = subject.serve(app.endpoint, cluster_keys=PATIENT)
             clients = [stack.enter_context(posted(sidecar, fresh_key())) for _ in range(8)]
             app.wait_for_queue(sidecar, 8)
         wait_until(lambda: cluster_of(sidecar)["pending"] == 8)
-        (folder / "app").unlink(missing_ok=True)
+        (directory / "app").unlink(missing_ok=True)
         with app:
             for _ in clients:
                 app.book()

@@ -120,8 +120,8 @@ def test_a_response_that_was_not_stored_leaves_its_status(sidecar):
 def test_only_the_owner_settles_and_it_needs_no_generation(sidecar):
     key = Key(sidecar)
     claim = key.claim()
-    for stranger in (claim._replace(token=-1), claim._replace(generation=claim.generation + 1)):
-        assert key.settle(stranger, "released") == key.complete(stranger) == key.renew(stranger) == "lost"
+    for untrusted in (claim._replace(token=-1), claim._replace(generation=claim.generation + 1)):
+        assert key.settle(untrusted, "released") == key.complete(untrusted) == key.renew(untrusted) == "lost"
     assert key.settle(claim._replace(generation=0), "released") == "released"
     assert key.claim().result == "claimed"
 

@@ -175,7 +175,7 @@ def test_tls_verifies_the_server_and_carries_large_responses():
         os.chown(copy, server.directory.stat().st_uid, -1)
     with server:
         url = f"{server.url()}?sslmode=verify-full&sslrootcert="
-        with sidecar_on(url + str(pki.STRANGER.ca)) as sidecar:
+        with sidecar_on(url + str(pki.UNTRUSTED.ca)) as sidecar:
             assert_refuses(sidecar, "certificate verify failed")
         with sidecar_on(url + str(pki.ROOT.ca), idempotency={"max_response": "1MiB"}) as sidecar:
             for size in *range(1000, 70_000, 3000), 900_000:

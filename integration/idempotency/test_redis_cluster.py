@@ -204,16 +204,16 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
     with Cluster(2, program=backend, lines=lines) as ours, Cluster(1, program=backend) as theirs, \
             sidecar_for(shop, store_at(ours.owner)) as sidecar:
         assert {once_available(sidecar, key).status for key in KEYS} == {200}
-        (moved,), stranger = ours.others, theirs.owner
+        (moved,), untrusted = ours.others, theirs.owner
         moved.kill()
-        stranger.ask("CONFIG", "SET", "port", moved.port, "cluster-announce-port", moved.port)
-        stranger.port = moved.port
+        untrusted.ask("CONFIG", "SET", "port", moved.port, "cluster-announce-port", moved.port)
+        untrusted.port = moved.port
         sidecar.wait_for_log("does not know any node of this store's cluster")
         # The store's real node must keep responding for longer than kRebuiltAfter, so the test cannot skip
         # the time with advance().
         clock.sleep(8)
         assert {post_to_store(sidecar, key).status for key in KEYS} == {200, 503}
-        assert stranger.ask("DBSIZE") == 0
+        assert untrusted.ask("DBSIZE") == 0
 
         ours.owner.kill()
         assert once_available(sidecar, "rebuilt").status == 200

@@ -9,7 +9,7 @@ import pytest
 from harness.faults import faulty_clock
 from harness.idempotency.keyed import AGE_ENTRIES, assert_replay, keys_command, listed, problem_of, store_page
 from harness.idempotency.redis_servers import Server, bookings, post_to_store, sidecar_for
-from harness.protocols.pki import ROOT, STRANGER, TlsUpstream
+from harness.protocols.pki import ROOT, UNTRUSTED, TlsUpstream
 from harness.sidecar import app, wait_until
 from harness.traffic.resilience import closes, endpoints, heads
 
@@ -50,7 +50,7 @@ def test_tls_verifies_the_chain_and_the_name(backend, upstream):
                                for host in ("localhost", "127.0.0.1"))
         stores = {"system": {"url": by_name},
                   "named": {"url": by_address, "server_name": "localhost"},
-                  "stranger": {"url": by_name, "ca": str(STRANGER.ca)},
+                  "stranger": {"url": by_name, "ca": str(UNTRUSTED.ca)},
                   "address": {"url": by_address},
                   "sni": {"url": f"rediss://localhost:{spy.port}"}}
         with sidecar_for(upstream, stores, environment={"SSL_CERT_FILE": CA}) as sidecar:

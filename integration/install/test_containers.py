@@ -30,17 +30,17 @@ REPLAYED = "Idempotent-Replayed: true"
 class Host:
     """Runs shell commands in a copy of examples/, with a podman that uses netavark."""
 
-    def __init__(self, namespace, folder):
-        self.examples = shutil.copytree(ROOT / "examples", folder / "examples")
+    def __init__(self, namespace, directory):
+        self.examples = shutil.copytree(ROOT / "examples", directory / "examples")
         settings = pathlib.Path(os.environ["CONTAINERS_CONF"]).read_text()
-        (folder / "containers.conf").write_text(
-            settings.replace("[engine]", f'[engine]\ntmp_dir = "{folder}/tmp"\nlock_type = "file"')
-            + f'[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "{folder}/networks"\n')
-        (folder / "storage.conf").write_text(
-            f'[storage]\ndriver = "overlay"\ngraphroot = "{folder}/store"\nrunroot = "{folder}/run"\n')
+        (directory / "containers.conf").write_text(
+            settings.replace("[engine]", f'[engine]\ntmp_dir = "{directory}/tmp"\nlock_type = "file"')
+            + f'[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "{directory}/networks"\n')
+        (directory / "storage.conf").write_text(
+            f'[storage]\ndriver = "overlay"\ngraphroot = "{directory}/store"\nrunroot = "{directory}/run"\n')
         self.prefix = [*namespace.prefix, "env", "-C", self.examples,
-                       f"CONTAINERS_CONF={folder}/containers.conf",
-                       f"CONTAINERS_STORAGE_CONF={folder}/storage.conf"]
+                       f"CONTAINERS_CONF={directory}/containers.conf",
+                       f"CONTAINERS_STORAGE_CONF={directory}/storage.conf"]
 
     def attempt(self, command, stdin=subprocess.DEVNULL):
         command = command.replace("docker compose", "podman-compose")
@@ -75,14 +75,14 @@ def host():
     if subprocess.run(["podman", "image", "exists", image]).returncode != 0:
         pytest.skip(f"needs the image {image}")
     # podman rejects a directory with a path as long as tmp_path's.
-    with tempfile.TemporaryDirectory() as folder, contextlib.closing(namespace_or_skip()) as namespace:
-        host = Host(namespace, pathlib.Path(folder))
+    with tempfile.TemporaryDirectory() as directory, contextlib.closing(namespace_or_skip()) as namespace:
+        host = Host(namespace, pathlib.Path(directory))
         host.load(image)
         yield host
         host.attempt("podman logs --names $(podman ps --all --quiet)")
         host.run("podman rm --all --force --time 0")
         # Each container's monitor starts one more podman, which writes into the directory.
-        wait_until(lambda: subprocess.run(["pgrep", "-f", folder], capture_output=True).returncode != 0, 60,
+        wait_until(lambda: subprocess.run(["pgrep", "-f", directory], capture_output=True).returncode != 0, 60,
                    "the end of podman's clean-up", interval=0.2)
 
 

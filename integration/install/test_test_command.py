@@ -26,21 +26,21 @@ def test_it(command):
 """
 
 
-def make_project(folder, unit, integration):
+def make_project(directory, unit, integration):
     """Creates a project whose unit tests and integration tests each have one test that passes and one that
     runs the given shell command."""
-    shutil.copytree(SOURCE / "scripts", folder / "scripts")
-    shutil.copytree(SOURCE / "integration/harness", folder / "integration/harness")
+    shutil.copytree(SOURCE / "scripts", directory / "scripts")
+    shutil.copytree(SOURCE / "integration/harness", directory / "integration/harness")
     for file in "CMakePresets.json", "integration/pytest.ini":
-        shutil.copy(SOURCE / file, folder / file)
-    (folder / "CMakeLists.txt").write_text(PROJECT % unit)
-    (folder / "integration/conftest.py").write_text('pytest_plugins = ["harness.tiers"]')
-    (folder / "integration/test_small.py").write_text(TESTS % integration)
+        shutil.copy(SOURCE / file, directory / file)
+    (directory / "CMakeLists.txt").write_text(PROJECT % unit)
+    (directory / "integration/conftest.py").write_text('pytest_plugins = ["harness.tiers"]')
+    (directory / "integration/test_small.py").write_text(TESTS % integration)
 
 
-def shell(folder, command):
+def shell(directory, command):
     variables = {"PATH": os.environ["PATH"], "OUTRIDER_SKIP_SETUP": "1"}
-    return subprocess.run(command, shell=True, cwd=folder, env=variables, stdout=subprocess.PIPE,
+    return subprocess.run(command, shell=True, cwd=directory, env=variables, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, text=True, timeout=600)
 
 

@@ -46,15 +46,15 @@ def inject_shop(reader):
 
 def write_kustomization(reader):
     reader.namespace.start_redis()
-    folder = reader.folder / "shop"
-    folder.mkdir()
-    shutil.copy(DEPLOYMENT, folder)
-    (folder / "kustomization.yaml").write_text("resources: [deployment.yaml]")
+    directory = reader.directory / "shop"
+    directory.mkdir()
+    shutil.copy(DEPLOYMENT, directory)
+    (directory / "kustomization.yaml").write_text("resources: [deployment.yaml]")
 
 
 def write_certificates(reader):
     for name in ("tls.crt", "tls.key", "ca.crt"):
-        (reader.folder / name).write_text(name)
+        (reader.directory / name).write_text(name)
     inject_shop(reader)
 
 
@@ -66,7 +66,7 @@ def each_pod_replays(reader):
         assert reader.executions([address] * 3) == 1
 
 
-def the_rendered_folder_has_the_sidecar(reader):
+def the_rendered_directory_has_the_sidecar(reader):
     reader.run(["kubectl apply --server-side -f rendered"])
     reader.await_workloads()
     each_pod_replays(reader)
@@ -135,7 +135,7 @@ CHECKS = {
     "Try the leader election example": (None, one_pod_executes("ledger")),
     "Leader election": (deploy_shop, one_pod_executes("shop")),
     "Run a singleton": (deploy_shop, one_program_runs),
-    "GitOps with kustomize, Argo CD or Flux": (write_kustomization, the_rendered_folder_has_the_sidecar),
+    "GitOps with kustomize, Argo CD or Flux": (write_kustomization, the_rendered_directory_has_the_sidecar),
     "Call another Service with service discovery": (None, the_account_may_discover),
     "Install the control plane without Helm": (None, the_quorum_has_a_leader),
     "Mount TLS certificates": (write_certificates, the_certificates_can_be_mounted),
@@ -151,9 +151,9 @@ def load_images(cluster):
     cluster.image("redis:7", "redis-server")
 
 
-def follow(title, namespace, folder):
+def follow(title, namespace, directory):
     prepare, check = CHECKS[title]
-    reader = Reader(namespace, folder)
+    reader = Reader(namespace, directory)
     if prepare:
         prepare(reader)
     reader.run(SCRIPTS[title])

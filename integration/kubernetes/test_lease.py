@@ -228,9 +228,9 @@ def test_edits_of_the_lease_change_neither_the_leader_nor_the_secret(replicas):
 def test_a_group_moves_its_secret_from_the_lease_to_the_file(replicas):
     replicas.shorten_first_wait()
     leader = leads(replicas.add())
-    stranger = replicas.add(secret=SECRET, healthy=False)
-    says(stranger, "/overview", "uses the secret in the Lease")
-    stranger.kill()
+    untrusted = replicas.add(secret=SECRET, healthy=False)
+    says(untrusted, "/overview", "uses the secret in the Lease")
+    untrusted.kill()
     both = ready(replicas.add(secret=[replicas.annotation("secret"), SECRET]))
     assert append(both, b"to the old leader").status == 200
     assert transfer(leader).returncode == 0

@@ -261,16 +261,16 @@ def test_the_pause_joins_other_hooks_and_replaces_none(restricted):
 # ---- GitOps
 
 
-def shell(script, folder, **variables):
+def shell(script, directory, **variables):
     environment = {**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{PATH}", **variables}
-    return subprocess.run(["sh", "-ec", script], cwd=folder, env=environment, capture_output=True, text=True,
+    return subprocess.run(["sh", "-ec", script], cwd=directory, env=environment, capture_output=True, text=True,
                           timeout=TIMEOUT)
 
 
 def test_the_example_is_the_output_of_inject():
-    folder = MANIFESTS / "example"
-    command = re.search(r"(outrider inject .*) >(.*)", (folder / "kustomization.yaml").read_text())
-    assert shell(command[1], folder).stdout == (folder / command[2]).read_text(), f"run: {command[0]}"
+    directory = MANIFESTS / "example"
+    command = re.search(r"(outrider inject .*) >(.*)", (directory / "kustomization.yaml").read_text())
+    assert shell(command[1], directory).stdout == (directory / command[2]).read_text(), f"run: {command[0]}"
 
 
 @pytest.mark.needs("kubectl")

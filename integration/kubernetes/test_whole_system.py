@@ -39,22 +39,22 @@ health = { path = "/healthz" }
 class Operator:
     """An operator who has outrider's sources and a running Deployment without sidecars."""
 
-    def __init__(self, cluster, folder, helm):
-        self.cluster, self.folder, self.helm = cluster, folder, helm
+    def __init__(self, cluster, directory, helm):
+        self.cluster, self.directory, self.helm = cluster, directory, helm
         self.shop, self.quorum = Namespace(cluster, "default"), Namespace(cluster, "outrider")
-        shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
+        shutil.copytree(REPOSITORY / "deploy", directory / "deploy")
         # Without a preStop sleep, the original pods would lose requests in any rolling update, before a
         # sidecar can help.
         workload, service = yaml.safe_load_all(DEPLOYMENT.read_text())
         (application,) = workload["spec"]["template"]["spec"]["containers"]
         application["lifecycle"] = {"preStop": {"sleep": {"seconds": 10}}}
-        (folder / "deployment.yaml").write_text(yaml.safe_dump_all([workload, service]))
+        (directory / "deployment.yaml").write_text(yaml.safe_dump_all([workload, service]))
         cluster.outrider_image(IMAGE)
         self.run("kubectl apply -f deployment.yaml")
         self.shop.rollout("deployment/shop")
 
     def run(self, *lines):
-        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.folder}",
+        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.directory}",
                   f"export HOME=$PWD PATH={self.helm}:{os.path.dirname(PROGRAM)}:$PATH", *lines]
         return self.cluster.run("bash", "-c", "\n".join(script), timeout=3 * TIMEOUT).stdout
 
@@ -77,7 +77,7 @@ class Operator:
         assert status == 400 and b"secret is missing" in body
 
     def roll_out(self):
-        recipe, file = Section(PAGE, "Roll out a config version"), self.folder / "sidecar.toml"
+        recipe, file = Section(PAGE, "Roll out a config version"), self.directory / "sidecar.toml"
         fetch_file, forward_port, apply = recipe.commands
         self.run(fetch_file)
         file.write_text(file.read_text().replace("[[route]]", recipe.blocks[0] + "[[route]]", 1))
@@ -189,9 +189,9 @@ def prepare_tls(operator, recipe):
     for holder, (name, namespace) in zip((nodes, shop), secrets, strict=True):
         operator.run(f"kubectl create secret generic {name} -n {namespace} --from-file={holder.directory}")
     for source, name in (own.ca, "ca.crt"), (own.certificate, "ops.crt"), (own.key, "ops.key"):
-        shutil.copy(source, operator.folder / name)
+        shutil.copy(source, operator.directory / name)
     for name, text in zip(("tls.yaml", "identity.yaml", "shop.toml"), recipe.blocks, strict=True):
-        (operator.folder / recipe.says(name)).write_text(text)
+        (operator.directory / recipe.says(name)).write_text(text)
 
 
 @pytest.mark.nightly

@@ -41,26 +41,26 @@ class Demo:
 
 
 @contextlib.contextmanager
-def running_demo(folder, *arguments, program=PROGRAM, **variables):
+def running_demo(directory, *arguments, program=PROGRAM, **variables):
     with subprocess.Popen([program, "demo", *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, env={**os.environ, **variables, "TMPDIR": str(folder)}) as process:
+                          text=True, env={**os.environ, **variables, "TMPDIR": str(directory)}) as process:
         try:
             yield Demo(process)
         finally:
             process.kill()
 
 
-def processes_in(folder):
+def processes_in(directory):
     found = []
     for link in pathlib.Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            if os.readlink(link / "cwd").startswith(f"{folder}/"):
+            if os.readlink(link / "cwd").startswith(f"{directory}/"):
                 found.append(link.name)
     return found
 
 
-def left_behind(folder):
-    return [*folder.iterdir(), *processes_in(folder)]
+def left_behind(directory):
+    return [*directory.iterdir(), *processes_in(directory)]
 
 
 def port_options(port, admin_port, fleet_port):

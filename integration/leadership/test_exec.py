@@ -371,8 +371,8 @@ def test_with_pid_1_it_reaps_every_child_and_handles_sigterm(sidecar):
         family_of(wrapper)
         init = child_of(wrapper.child.pid)
         enter = ["nsenter", "--target", str(init), "--user", "--pid", "--mount", "--preserve-credentials"]
-        stranger = int(subprocess.check_output([*enter, "sh", "-c", "sleep 0.1 & echo $!"]))
-        wait_until(lambda: not os.path.exists(f"/proc/{init}/root/proc/{stranger}"), what="the zombie's end")
+        untrusted = int(subprocess.check_output([*enter, "sh", "-c", "sleep 0.1 & echo $!"]))
+        wait_until(lambda: not os.path.exists(f"/proc/{init}/root/proc/{untrusted}"), what="the zombie's end")
         os.kill(init, signal.SIGTERM)
         assert wrapper.wait() == 0
     # Turn off LeakSanitizer, which also needs the /proc of its own PID namespace.

@@ -45,7 +45,7 @@ MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
 ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
           ("db", "exactly-once")]
-OWNER, STRANGER = "owner", "stranger"  # on a webhook route, STRANGER forges deliveries
+OWNER, UNTRUSTED = "owner", "stranger"  # on a webhook route, STRANGER forges deliveries
 Operation = collections.namedtuple("Operation", "store mode key")
 
 
@@ -108,7 +108,7 @@ class World(contextlib.ExitStack):
         key, mode, rng = request["id"], request["mode"], random.Random(self.rng.random())
         if rng.random() < 0.1:
             clock.sleep(rng.choice([0.1, 0.45, 0.5, 0.7, 2.2]))
-        if mode == "webhook" and caller == STRANGER:
+        if mode == "webhook" and caller == UNTRUSTED:
             return 400, b"forged"
         if rng.random() < 0.1:
             return rng.choice([None, (429, b"later")])
@@ -118,7 +118,7 @@ class World(contextlib.ExitStack):
                                   key, field("outrider-claim"), user="app")
             except psycopg2.Error:
                 return 500, b"failed"
-        elif (mode, caller) != ("content", STRANGER):
+        elif (mode, caller) != ("content", UNTRUSTED):
             self.booked[key].append(clock.now())
         if rng.random() < 0.1:
             clock.sleep(rng.choice([0.1, 0.5, 2.2]))
@@ -184,7 +184,7 @@ class World(contextlib.ExitStack):
         # A delivery that the operator has resolved has no status of its own.
         succeeded = response.status == 201 or (mode, response.status, is_replay) == ("webhook", 200, True)
         # With content-based deduplication, the same request from another user is not a duplicate.
-        is_booked = (mode, caller) != ("content", STRANGER)
+        is_booked = (mode, caller) != ("content", UNTRUSTED)
         if succeeded:
             expected = "" if mode == "webhook" and is_replay else f"{key} {caller}"
             assert response.body.decode().strip() == expected, (operation, caller, response)
@@ -192,7 +192,7 @@ class World(contextlib.ExitStack):
             if is_replay and is_booked:
                 self.replayed.setdefault(key, clock.now())
         else:
-            own = {"exactly-once": [409, 500], "webhook": [400] * (caller == STRANGER)}.get(mode, [409])
+            own = {"exactly-once": [409, 500], "webhook": [400] * (caller == UNTRUSTED)}.get(mode, [409])
             assert response.status in (429, 502, 503, 504, *own) and not is_replay, (operation, response)
             assert (mode, outcome) != ("exactly-once", "unknown"), operation
         if is_booked and (succeeded or outcome == "done"):
@@ -204,7 +204,7 @@ class World(contextlib.ExitStack):
             if not self.operations or rng.random() < 0.35:
                 self.operations.append(Operation(*rng.choice(ROUTES), str(rng.getrandbits(64))))
             operation = rng.choice(self.operations[-rng.choice([1, 1, 10, 100, 100_000]):])
-            self.send(rng, operation, STRANGER if rng.random() < 0.15 else OWNER, rng.random() < 0.15)
+            self.send(rng, operation, UNTRUSTED if rng.random() < 0.15 else OWNER, rng.random() < 0.15)
 
     def operator(self, rng):
         """Resolves keys according to the service's records, and without waiting for attempt_end."""

@@ -25,16 +25,16 @@ std::int64_t read_clock(clockid_t id) {
     return nanos_of(time);
 }
 
-std::string folder_of(pid_t process) {
+std::string directory_of(pid_t process) {
     return "/proc/" + std::to_string(process);
 }
 
 std::vector<pid_t> ids_in(const std::string& path) {
     std::vector<pid_t> ids;
-    if (DIR* const folder = ::opendir(path.c_str())) {
-        while (const dirent* entry = ::readdir(folder))
+    if (DIR* const directory = ::opendir(path.c_str())) {
+        while (const dirent* entry = ::readdir(directory))
             if (const pid_t id = std::atoi(entry->d_name)) ids.push_back(id);
-        ::closedir(folder);
+        ::closedir(directory);
     }
     return ids;
 }
@@ -47,7 +47,7 @@ struct Status {
 
 Status status_of(pid_t process, pid_t thread) {
     char text[128] = {};
-    const std::string path = folder_of(process) + "/task/" + std::to_string(thread) + "/stat";
+    const std::string path = directory_of(process) + "/task/" + std::to_string(thread) + "/stat";
     const int file = ::open(path.c_str(), O_RDONLY);
     const char* const name_end = ::read(file, text, sizeof text - 1) > 0 ? std::strrchr(text, ')') : nullptr;
     ::close(file);
@@ -85,7 +85,7 @@ class ProcessTree {
     // Returns the state of the first thread that is not asleep.
     Activity activity() const {
         for (const auto& [id, time] : cpu_times_) {
-            for (const pid_t thread : ids_in(folder_of(id) + "/task")) {
+            for (const pid_t thread : ids_in(directory_of(id) + "/task")) {
                 const char state = status_of(id, thread).state;
                 if (state == 'R') return Activity::kRunnable;
                 if (state == 'D') return Activity::kDisk;

@@ -45,7 +45,7 @@ Alert no_leader_alert(const config::LeadershipSettings& settings, const Leadersh
     if (!view.vote_error.empty()) {
         alert.what += ", and cannot store its vote";
         alert.action = kVoteStorageAdvice;
-    } else if (view.lacks_wrapper) {
+    } else if (view.wrapper_missing) {
         alert.what += ", and no wrapper is connected";
         alert.action = wrapper_advice(group);
     } else if (view.port_taken || !view.program_problem.empty()) {
@@ -87,7 +87,7 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
                        .what = group + "several wrappers are connected to this sidecar",
                        .action = "Point the --admin flag of each `outrider exec` at its own sidecar."});
     }
-    if (view.lacks_wrapper && !view.leader.empty()) {
+    if (view.wrapper_missing && !view.leader.empty()) {
         out.push_back(
             {.id = {"exec_wrapper_missing", name},
              .what = group + "this member cannot take over because no wrapper (`outrider exec`) is connected",

@@ -88,7 +88,7 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const std::uint64_t failures = counts.failures();
     if (failures == 0 || failures * 100 < requests * kFailedPercent) return;
     const auto failed = [](const Ending& ending) { return outcome_of(ending) == RequestOutcome::kFailure; };
-    const std::uint64_t refusals = sum_of(causes_of(counts, stranger_can_provoke));
+    const std::uint64_t refusals = sum_of(causes_of(counts, any_client_can_cause));
     if (failures < kRefusalsMin && refusals == failures) return;
 
     // Leave out the rejections that any client can cause, so that a flood of them cannot hide a high failure

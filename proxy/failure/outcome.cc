@@ -18,7 +18,7 @@ RequestOutcome outcome_of(const Ending& ending) {
     return ending.status >= 300 && ending.status != 304 ? kRedirect : kSuccess;
 }
 
-bool stranger_can_provoke(const Ending& ending) {
+bool any_client_can_cause(const Ending& ending) {
     if (!ending.error || outcome_of(ending) != RequestOutcome::kFailure) return false;
     // A real routing loop still raises an alert, because each earlier pass through this sidecar relays the
     // 502.

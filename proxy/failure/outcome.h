@@ -65,7 +65,7 @@ RequestOutcome outcome_of(const Ending& ending);
 
 // Returns true if the request counts as failed, although any client can get this ending from a healthy
 // service.
-bool stranger_can_provoke(const Ending& ending);
+bool any_client_can_cause(const Ending& ending);
 
 // Returns a phrase such as "429 from Outrider: the rate limit was exceeded". The phrase quotes neither the
 // client nor the upstream.

@@ -399,7 +399,7 @@ void Leadership::Group::describe_standby(View& out) const {
     if (program.phase() == Phase::kStandingBy && transfers_.failed())
         out.detail = "marked by /health/fail, so it becomes the leader only if no other member can";
 
-    out.lacks_wrapper = program.phase() == Phase::kNoWrapper && !only_votes();
+    out.wrapper_missing = program.phase() == Phase::kNoWrapper && !only_votes();
     out.several_wrappers = program.several_wrappers();
     out.port_taken = program.phase() == Phase::kPortTaken;
     out.program_problem = program.problem();

@@ -77,7 +77,7 @@ class Leadership {
         std::string standby_mismatch{};  // see leadership::standby_mismatch()
 
         // These five are set only with standby = "cold". leadership::ColdStandby describes them.
-        bool lacks_wrapper = false;
+        bool wrapper_missing = false;
         bool several_wrappers = false;
         bool port_taken = false;
         std::string program_problem{};

@@ -42,7 +42,7 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
             out.response_time = std::min(wait, request.upstream_time.value_or(Duration(0)));
     } else if (!asks_for_stream(request, client) && !awaits_upload(request, client)) {
         out.wait = wait;
-        out.lacks_head = true;
+        out.head_missing = true;
         out.gave_up = request.ending.client == Ending::Client::kGaveUp;
         out.may_be_stream =
             request.context.grpc && request.context.time_left.value_or(Duration::max()) > kUnaryDeadlineMax;

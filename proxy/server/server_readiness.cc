@@ -93,7 +93,7 @@ Readiness::Facts Server::readiness_facts() const {
                                       .problem = group.name + ": " + view.unready_reason});
         facts.dependencies.push_back(
             {.id = "wrapper " + group.name,
-             .state = view.lacks_wrapper ? State::kDown : State::kUp,
+             .state = view.wrapper_missing ? State::kDown : State::kUp,
              .hold = config::hold_of(group),
              .problem = group.name +
                         ": no wrapper is connected; start the program with `outrider exec --group " +

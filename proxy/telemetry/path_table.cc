@@ -78,7 +78,7 @@ Duration PathTable::Row::slowest_response() const {
 
 // `row` is null for a path that is not in the table.
 bool PathTable::is_overdue(const PathRequest& request, const Row* row) {
-    if (!request.lacks_head) return false;
+    if (!request.head_missing) return false;
     if (request.may_be_stream && (row == nullptr || !row->succeeded_at)) return false;
     if (request.gave_up && row != nullptr)
         return request.wait >= kOverdueMin && request.wait > std::ranges::max(row->slowest_recent);
@@ -181,7 +181,7 @@ PathReports PathTable::report(Instant now) {
 }
 
 void PathTable::add_in_flight(const PathRequest& request, PathReports& reports) const {
-    const bool waits_long = request.lacks_head && request.wait >= kOverdueMin;
+    const bool waits_long = request.head_missing && request.wait >= kOverdueMin;
     if (!waits_long && !raises_overdue_limit(request.response_time)) return;
 
     FoldedPathBuffer buffer;

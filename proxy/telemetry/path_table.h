@@ -46,7 +46,7 @@ struct PathRequest {
     Duration wait{};
 
     // This is true if the client is still owed the service's response headers.
-    bool lacks_head = false;
+    bool head_missing = false;
 
     // A gRPC call without a short deadline may be a stream that has sent nothing yet. Such a call is overdue
     // only if another call of its method has succeeded in the last hour.

@@ -36,7 +36,7 @@ SECRETS = ("OUTRIDER_CONTROL_SECRET", "OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LE
 VARIABLES = {"DATABASE_URL": "postgres://shop@db/shop", "HOME": "/home/shop",
              **dict.fromkeys(SECRETS, "k" * 32), "POD_IP": "10.0.0.7",
              "ROLLOUT_PUBLIC_KEY": "ed25519:d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"}
-SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
+SOURCE_DIRECTORIES = ("base", "config", "filters", "proxy", "control", "cli")
 FILE_ENDINGS = (".cc", ".h", ".py", ".md", ".toml", ".yaml", ".service", ".cmake", ".txt", ".conf")
 SKIPPED = {"build", ".git", ".cache", "node_modules", "__pycache__"}
 
@@ -68,10 +68,10 @@ def read(root: str, path: str) -> str:
 
 
 def tree(root: str) -> Iterator[str]:
-    for folder, folders, files in os.walk(root):
-        folders[:] = sorted(f for f in folders if f not in SKIPPED and not f.startswith("build-"))
+    for directory, directories, files in os.walk(root):
+        directories[:] = sorted(f for f in directories if f not in SKIPPED and not f.startswith("build-"))
         for file in sorted(files):
-            yield os.path.relpath(os.path.join(folder, file), root).replace(os.sep, "/")
+            yield os.path.relpath(os.path.join(directory, file), root).replace(os.sep, "/")
 
 
 def documents(root: str) -> List[str]:
@@ -128,7 +128,7 @@ def check_files(root: str, path: str) -> Iterator[Violation]:
 
 def sources(root: str) -> List[str]:
     return [read(root, path) for path in tree(root)
-            if path.endswith((".cc", ".h")) and path.split("/")[0] in SOURCE_FOLDERS]
+            if path.endswith((".cc", ".h")) and path.split("/")[0] in SOURCE_DIRECTORIES]
 
 
 def check_names(root: str, path: str) -> Iterator[Violation]:

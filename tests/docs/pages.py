@@ -55,8 +55,8 @@ def check_references(root: str, path: str) -> Iterator[Violation]:
 
 def check_indexes(root: str, pages: List[str]) -> Iterator[Violation]:
     for page in pages:
-        folder, name = os.path.split(page)
-        index = f"{folder}/README.md"
+        directory, name = os.path.split(page)
+        index = f"{directory}/README.md"
         listed = index in pages and f"]({name})" in read(root, index)
         if not listed and page not in (index, "docs/index.md"):
             yield Violation(page, 1, "index", f"add a link to this page to {index}")

@@ -147,7 +147,7 @@ def mismatches(root):
     raised = in_sources(root, r'\.id = \{"([a-z_ ]+)"', "proxy/admin/*.cc")
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
-    code = [f"{folder}/**/*.cc" for folder in ("base", "filters", "proxy", "control")]
+    code = [f"{directory}/**/*.cc" for directory in ("base", "filters", "proxy", "control")]
     node = in_sources(root, r'control(?:->|\.|\)\.)[\w<:>]+\(\s*"(\w+)"', "config/load_control.cc")
     variables = set(re.findall(r"`(OUTRIDER_\w+)`", (root / "docs/reference/ctl.md").read_text()))
     metrics = in_tables(root, "metrics.md")

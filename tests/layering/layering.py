@@ -28,7 +28,7 @@ BASE = (*PURE_BASE, "base/tls", "base/uv", "base/http", "base/http1", "base/http
 ALL = ("*",)
 
 
-def folders(parent: str, names: str) -> Tuple[str, ...]:
+def directories(parent: str, names: str) -> Tuple[str, ...]:
     """Returns the paths of the named subdirectories. '.' means the parent itself."""
     return tuple(os.path.normpath(f"{parent}/{name}") for name in names.split())
 
@@ -38,13 +38,13 @@ def in_order(layers: Sequence[str], *below: str) -> Dict[str, Sequence[str]]:
     return {layer: (*below, *layers[:i]) for i, layer in enumerate(layers)}
 
 
-CONFIG = folders("config", "text settings rules .")
-FILTERS = folders("filters", "retry limits routing . batch idempotency")
-STORES = folders("filters/idempotency/stores", ". shared local redis postgres factory")
-LEADERSHIP = folders("control/leadership", ". handover exec")
-NODE = folders("control/node", "environment storage peers . api process")
-CLI = folders("cli", "common check ctl demo exec top .")
-PROXY = folders("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
+CONFIG = directories("config", "text settings rules .")
+FILTERS = directories("filters", "retry limits routing . batch idempotency")
+STORES = directories("filters/idempotency/stores", ". shared local redis postgres factory")
+LEADERSHIP = directories("control/leadership", ". handover exec")
+NODE = directories("control/node", "environment storage peers . api process")
+CLI = directories("cli", "common check ctl demo exec top .")
+PROXY = directories("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
                 "rollout request layers server admin")
 
 # Maps each layer to the other layers that it may include. The longest matching prefix of a file's path
@@ -66,23 +66,23 @@ LAYERS: Dict[str, Sequence[str]] = {
     "control/rollout": (*PURE_BASE, "control/store"),
     "control/page": ("base", "base/page", "control/rollout"),
     "control/api": ("base", "base/http", "base/json", "control/proto", "control/store"),
-    "control/client": (*BASE, *folders("control", "proto store api rollout")),
+    "control/client": (*BASE, *directories("control", "proto store api rollout")),
     **in_order(NODE, *BASE, *CONFIG, "base/page", "base/wal",
-               *folders("control", "api page proto raft store")),
+               *directories("control", "api page proto raft store")),
     **in_order(PROXY, *BASE, *CONFIG, *FILTERS, *STORES, *LEADERSHIP, "base/page", "base/wal",
-               "filters/idempotency/rules", *folders("control", "client kubernetes mesh proto rollout swim")),
+               "filters/idempotency/rules", *directories("control", "client kubernetes mesh proto rollout swim")),
     **in_order(CLI, *BASE, *CONFIG, *FILTERS, *LEADERSHIP, *NODE, *PROXY, "base/wal", "cli/demo/ledger",
-               "cli/inject", *folders("control", "client proto rollout")),
+               "cli/inject", *directories("control", "client proto rollout")),
     "cli/inject": ("base", "base/json", *CONFIG),
     # The demo's service and the benchmarks' peers are standalone programs, separate from the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }
 # The features in filters/ and proxy/ keep their pure code next to their I/O shells, so a comment marks it.
 PURE = re.compile(r"^// This code is pure\b", re.M)
-UV_FOLDER = "base/uv"
+UV_DIRECTORY = "base/uv"
 UV_TESTS = "tests/base/uv"  # these tests drive a loop
-CLOCK_FOLDERS = ("base/uv", "tests", "integration", "bench")
-SLEEPLESS_FOLDERS = ("tests",)
+CLOCK_DIRECTORIES = ("base/uv", "tests", "integration", "bench")
+SLEEPLESS_DIRECTORIES = ("tests",)
 
 # Maps (file, rule) to the reason why that file may break that rule.
 ALLOWED: Dict[Tuple[str, str], str] = {
@@ -136,22 +136,22 @@ def blank(text: str, literals: bool) -> str:
     return TOKEN.sub(replace, text)
 
 
-def under(path: str, folder: str) -> bool:
-    return path.startswith(folder + "/")
+def under(path: str, directory: str) -> bool:
+    return path.startswith(directory + "/")
 
 
 def layer_of(path: str) -> str:
     """Returns the layer whose directory contains this path, or '' if LAYERS has none."""
-    return max((folder for folder in LAYERS if under(path, folder)), key=len, default="")
+    return max((directory for directory in LAYERS if under(path, directory)), key=len, default="")
 
 
 def sources(root: str) -> Iterator[str]:
-    for folder, below, files in os.walk(root):
-        top = folder == root
+    for directory, below, files in os.walk(root):
+        top = directory == root
         below[:] = sorted(f for f in below if f not in SKIPPED and not (top and f.startswith("build-")))
         for file in sorted(files):
             if file.endswith(EXTENSIONS):
-                yield os.path.relpath(os.path.join(folder, file), root).replace(os.sep, "/")
+                yield os.path.relpath(os.path.join(directory, file), root).replace(os.sep, "/")
 
 
 def included_path(root: str, file: str, name: str) -> str:
@@ -210,8 +210,8 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
     for match in INCLUDE.finditer(blank(text, literals=False)):
         quoted, name = match.group(1) == '"', match.group(2)
         if name == "uv.h" or (not quoted and name.startswith("uv/")):
-            if not under(file, UV_FOLDER) and not under(file, UV_TESTS):
-                yield Violation(file, at(match.start(1)), "uv", f"includes {name} outside {UV_FOLDER}")
+            if not under(file, UV_DIRECTORY) and not under(file, UV_TESTS):
+                yield Violation(file, at(match.start(1)), "uv", f"includes {name} outside {UV_DIRECTORY}")
             continue
         path = included_path(root, file, name) if quoted else name
         target = layer_of(path)
@@ -223,20 +223,20 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
             yield Violation(file, at(match.start(1)), "pure", f"is pure, but includes {name}, which is not")
 
     code = blank(text, literals=True)
-    if not under(file, UV_FOLDER) and not under(file, UV_TESTS):
+    if not under(file, UV_DIRECTORY) and not under(file, UV_TESTS):
         for match in UV.finditer(code):
-            yield Violation(file, at(match.start()), "uv", f"names {match.group()} outside {UV_FOLDER}")
+            yield Violation(file, at(match.start()), "uv", f"names {match.group()} outside {UV_DIRECTORY}")
     if not under(file, "base/tls"):
         for match in SSL.finditer(code):
             yield Violation(file, at(match.start()), "ssl", f"names {match.group()} outside base/tls")
     if not under(file, "base/http2"):
         for match in NGHTTP2.finditer(code):
             yield Violation(file, at(match.start()), "nghttp2", f"names {match.group()} outside base/http2")
-    if not any(under(file, folder) for folder in CLOCK_FOLDERS):
+    if not any(under(file, directory) for directory in CLOCK_DIRECTORIES):
         for match in CLOCK.finditer(code):
             yield Violation(file, at(match.start()), "clock",
-                            f"reads a clock ({' '.join(match.group().split())}); only {UV_FOLDER} does")
-    if any(under(file, folder) for folder in SLEEPLESS_FOLDERS):
+                            f"reads a clock ({' '.join(match.group().split())}); only {UV_DIRECTORY} does")
+    if any(under(file, directory) for directory in SLEEPLESS_DIRECTORIES):
         for match in SLEEP.finditer(code):
             yield Violation(file, at(match.start()), "sleep", f"a test sleeps ({match.group().strip('( ')})")
 

@@ -20,7 +20,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
-FOLDER = os.path.join(ROOT, "build", "release", "tests", "sim")
+DIRECTORY = os.path.join(ROOT, "build", "release", "tests", "sim")
 PROGRAMS = ("sim_store", "sim_raft", "sim_paxos", "sim_leader_keys", "sim_leader_lease", "sim_rollout",
             "sim_swim", "sim_versions", "sim_proxy")
 # The time limit is checked between chunks of seeds. One chunk takes about half a minute for all simulators
@@ -55,7 +55,7 @@ class Soak:
         """Runs a range of seeds. If a seed aborts the simulator (a failed require()), continues with the next
         one."""
         while first <= last:
-            done = subprocess.run([os.path.join(FOLDER, program), "--seeds", f"{first}..{last}",
+            done = subprocess.run([os.path.join(DIRECTORY, program), "--seeds", f"{first}..{last}",
                                    "--keep-going"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                                   text=True, errors="replace", timeout=CHUNK_SECONDS, check=False)
             broken = re.findall(r"^seed (\d+): (.*)$", done.stdout, re.M)

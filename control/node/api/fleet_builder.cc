@@ -94,9 +94,9 @@ void FleetBuilder::begin() {
 
     next.prefixes = next.query.prefix.empty() ? server_.settings().prefixes : std::vector{next.query.prefix};
     for (const std::string& prefix : next.prefixes) {
-        for (const std::string& folder : rollout::fleet_folders(prefix)) {
+        for (const std::string& key_prefix : rollout::fleet_key_prefixes(prefix)) {
             store::RangeRequest request;
-            request.range = rollout::range_of(folder);
+            request.range = rollout::range_of(key_prefix);
             request.limit = kFleetKeysMax;
             next.reads.emplace_back(std::move(request));
         }

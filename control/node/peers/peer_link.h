@@ -148,7 +148,7 @@ class Peers::Link final : public uv::TcpStream {
 
     // Closes a connection that received bytes that no outrider node sends.
     void end_on_garbage(const std::string& why) {
-        if (!dialled_ && !open_ && !closing()) owner_.note_stranger(TcpStream::peer().text(), why);
+        if (!dialled_ && !open_ && !closing()) owner_.note_unknown_peer(TcpStream::peer().text(), why);
         end(why);
     }
 

@@ -156,22 +156,22 @@ void Peers::note_problem(Peer& peer, const std::string& why) {
     log_warning("peer {} ({}): {}", peer.name, config::to_string(peer.address), why);
 }
 
-// Logs a connection from something that is not a node, at most once per kStrangerLogInterval.
-void Peers::note_stranger(const std::string& address, const std::string& why) {
+// Logs a connection from something that is not a node, at most once per kUnknownPeerLogInterval.
+void Peers::note_unknown_peer(const std::string& address, const std::string& why) {
     const Instant now = loop_.now();
-    if (stranger_logged_at_ && now - *stranger_logged_at_ < kStrangerLogInterval) return;
-    stranger_logged_at_ = now;
+    if (unknown_peer_logged_at_ && now - *unknown_peer_logged_at_ < kUnknownPeerLogInterval) return;
+    unknown_peer_logged_at_ = now;
     log_warning("control.peer_listen: closed the connection from {}: not an outrider node ({})", address,
                 why);
 }
 
 void Peers::accept(int fd) {
-    const auto strangers = std::count_if(
+    const auto unknown_peers = std::count_if(
         links_.begin(), links_.end(), [](const Link* other) { return !other->open() && !other->dialled(); });
     auto* link = new Link(*this);
     links_.push_back(link);
     const uv::Loop::Event event(loop_);
-    if (!link->adopt(fd) || closing_ || static_cast<std::size_t>(strangers) >= kStrangersMax) {
+    if (!link->adopt(fd) || closing_ || static_cast<std::size_t>(unknown_peers) >= kUnknownPeersMax) {
         link->close();
         return;
     }

@@ -15,7 +15,7 @@
 //   * A member's frames are buffered until its log id is durably remembered.
 //   * A link that is silent for `silence_timeout` is closed; both ends ping three times per timeout. TCP
 //     alone would take minutes to recover after a partition has healed.
-//   * Output to a slow peer is bounded by kQueuedBytesMax, and connections without a Hello by kStrangersMax.
+//   * Output to a slow peer is bounded by kQueuedBytesMax, and connections without a Hello by kUnknownPeersMax.
 //   * A hang-up is an ordinary event at any moment, even during a write.
 #pragma once
 
@@ -50,9 +50,9 @@ inline constexpr std::uint32_t kPeerFeatures = 3;
 inline constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
 
 // Bounds the inbound connections that are still in their handshake, and separately those of non-members.
-inline constexpr std::size_t kStrangersMax = 64;
+inline constexpr std::size_t kUnknownPeersMax = 64;
 
-inline constexpr Duration kStrangerLogInterval = std::chrono::seconds(30);
+inline constexpr Duration kUnknownPeerLogInterval = std::chrono::seconds(30);
 
 // Bounds the frames up to the Hello, and the Hello itself.
 inline constexpr std::size_t kHandshakeBytesMax = std::size_t{64} << 10;
@@ -161,7 +161,7 @@ class Peers final : public NodePeers {
     void hold_new_member(Peer& peer);
     void open_link(Link& link, const proto::Hello& hello);
     void on_link_ended(Link& link, const std::string& why);
-    void note_stranger(const std::string& address, const std::string& why);
+    void note_unknown_peer(const std::string& address, const std::string& why);
     void on_link_closed(Link& link);
     proto::Hello hello(raft::NodeId to) const;
 
@@ -186,7 +186,7 @@ class Peers final : public NodePeers {
     std::vector<Link*> unsent_;
 
     proto::Frame incoming_;
-    std::optional<Instant> stranger_logged_at_;
+    std::optional<Instant> unknown_peer_logged_at_;
     std::function<void()> closed_;
     bool participating_ = false;
     bool closing_ = false;

@@ -101,8 +101,8 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
 
     // A limited number of non-members may connect. Such a node may need to learn of its removal, or this node
     // may not know yet that it was added.
-    if (why.empty() && !is_member && connected_non_members() >= kStrangersMax)
-        why = fmt::format("{} nodes that are not members are already connected", kStrangersMax);
+    if (why.empty() && !is_member && connected_non_members() >= kUnknownPeersMax)
+        why = fmt::format("{} nodes that are not members are already connected", kUnknownPeersMax);
     if (!why.empty()) {
         reject(link, why, cause);
         return false;

@@ -206,8 +206,8 @@ class Service:
         for sidecar in self.all_sidecars:
             sidecar.passing.set()
 
-    def keys(self, folder):
-        found = self.quorum.ok("/v3/kv/range", under(f"outrider/{folder}/ledger/")).get("kvs", [])
+    def keys(self, directory):
+        found = self.quorum.ok("/v3/kv/range", under(f"outrider/{directory}/ledger/")).get("kvs", [])
         return {plain(kv["key"]).rpartition("/")[2]: json.loads(plain(kv["value"])) for kv in found}
 
     def ctl(self, *words):

@@ -35,19 +35,19 @@ class Reader:
     """A reader of the guide, who has outrider's sources and has deployed deployment.yaml in the current
     namespace."""
 
-    def __init__(self, namespace, folder):
-        self.namespace, self.folder, self.output = namespace, folder, ""
+    def __init__(self, namespace, directory):
+        self.namespace, self.directory, self.output = namespace, directory, ""
         self.database_url = ""
-        shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
-        shutil.copy(DEPLOYMENT, folder)
-        (folder / "bin").mkdir()
-        (folder / "bin/outrider").symlink_to(PROGRAM)
+        shutil.copytree(REPOSITORY / "deploy", directory / "deploy")
+        shutil.copy(DEPLOYMENT, directory)
+        (directory / "bin").mkdir()
+        (directory / "bin/outrider").symlink_to(PROGRAM)
         settings = yaml.safe_load((namespace.server.directory / "kubeconfig").read_text())
         settings["contexts"][0]["context"]["namespace"] = namespace.name
-        (folder / "kubeconfig").write_text(json.dumps(settings))
+        (directory / "kubeconfig").write_text(json.dumps(settings))
 
     def run(self, lines):
-        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.folder}",
+        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.directory}",
                   "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig",
                   f"DATABASE_URL={self.database_url}", "set -x"]
         for line in lines:

@@ -92,7 +92,7 @@ def register(node, service, names, prefix="outrider/", ready=True, alerts=(), **
     for number, name in enumerate(names):
         registration = {"address": f"10.0.{number // 250}.{number % 250 + 1}:8080", "ready": ready}
         values = {"registry": registration, "reports": report, "seen": registration}
-        puts += [{"request_put": put(f"{prefix}{folder}/{service}/{name}", json.dumps(value))}
-                 for folder, value in values.items()]
+        puts += [{"request_put": put(f"{prefix}{directory}/{service}/{name}", json.dumps(value))}
+                 for directory, value in values.items()]
     for first in range(0, len(puts), 120):
         node.call("/kv/txn", {"success": puts[first:first + 120]})

@@ -69,7 +69,7 @@ class Certificate:
 
 
 ROOT = Certificate()
-STRANGER = Certificate()
+UNTRUSTED = Certificate()
 LEDGER = ROOT.issue(f"{DOMAIN}/ledger", "ledger.internal", "localhost", "127.0.0.1")
 WEB = ROOT.issue(f"{DOMAIN}/web")
 ADMIN = ROOT.issue(f"{DOMAIN}/ops/admin")

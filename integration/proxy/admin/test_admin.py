@@ -417,8 +417,8 @@ def unix_listener(path):
 
 
 def test_a_dry_run_finds_a_port_in_use(own):
-    with socket.create_server(("127.0.0.1", free_port())) as stranger:
-        port = stranger.getsockname()[1]
+    with socket.create_server(("127.0.0.1", free_port())) as untrusted:
+        port = untrusted.getsockname()[1]
         own.write(own.text() + listener(port, "second"))
         assert refusal_of_dry_run_and_reload(own) == (
             f"listener second: cannot listen on 127.0.0.1:{port}: address already in use")

@@ -337,11 +337,11 @@ class Nginx(Process):
 
     def command(self):
         self.port, self.old_port = free_port(), free_port()
-        folders = "".join(f"{kind}_temp_path {kind};"
+        directories = "".join(f"{kind}_temp_path {kind};"
                           for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         (self.directory / "conf").write_text(f"""daemon off; master_process off; pid pid;
             error_log stderr; events {{}}
-            http {{ access_log off; {folders} keepalive_requests 50;
+            http {{ access_log off; {directories} keepalive_requests 50;
                     server {{ listen 127.0.0.1:{self.port} http2; listen 127.0.0.1:{self.old_port};
                              location / {{ {self.action}; }} }} }}""")
         return [shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin"), "-e", "stderr", "-c", "conf",

@@ -25,9 +25,9 @@ OK = route(respond={"status": 200})
 @pytest.fixture
 def admin_socket():
     """A path in a directory that every user may enter, like a pod's emptyDir."""
-    with tempfile.TemporaryDirectory() as folder:
-        os.chmod(folder, 0o777)
-        yield pathlib.Path(folder) / "admin.sock"
+    with tempfile.TemporaryDirectory() as directory:
+        os.chmod(directory, 0o777)
+        yield pathlib.Path(directory) / "admin.sock"
 
 
 @pytest.fixture

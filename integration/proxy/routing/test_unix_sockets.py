@@ -142,13 +142,13 @@ def test_health_checks(tmp_path):
 def test_the_complete_example(tmp_path):
     """Runs examples/unix-sockets.toml in a temporary directory, with the ledger as its service."""
     example = pathlib.Path(__file__).parents[3] / "examples/unix-sockets.toml"
-    config, folder, port = tmp_path / "sidecar.toml", f"unix:{tmp_path}", free_port()
+    config, directory, port = tmp_path / "sidecar.toml", f"unix:{tmp_path}", free_port()
     config.write_text(example.read_text().replace("unix:/run/outrider",
-                                                  folder).replace("0.0.0.0:8080", f"127.0.0.1:{port}"))
-    with subprocess.Popen([PROGRAM, "ledger", "--quiet", "--listen", f"{folder}/app.sock"],
+                                                  directory).replace("0.0.0.0:8080", f"127.0.0.1:{port}"))
+    with subprocess.Popen([PROGRAM, "ledger", "--quiet", "--listen", f"{directory}/app.sock"],
                           stdout=subprocess.PIPE, text=True) as ledger:
         try:
-            assert ledger.stdout.readline() == f"listening on {folder}/app.sock\n"
+            assert ledger.stdout.readline() == f"listening on {directory}/app.sock\n"
             with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stdout=subprocess.DEVNULL,
                                   stderr=subprocess.DEVNULL) as sidecar:
                 try:

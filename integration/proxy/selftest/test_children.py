@@ -27,12 +27,12 @@ def test_case():
 """
 
 
-def outcome(folder, body, marks="", **environment):
+def outcome(directory, body, marks="", **environment):
     lines = "".join(f"    {line}\n" for line in body)
-    (folder / "test_case.py").write_text(f"{PREAMBLE}{lines}pytestmark = [{marks}]\n")
+    (directory / "test_case.py").write_text(f"{PREAMBLE}{lines}pytestmark = [{marks}]\n")
     return subprocess.run([sys.executable,
                            "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "conftest"],
-                          cwd=folder, env={**os.environ, "PYTHONPATH": str(INTEGRATION), **environment},
+                          cwd=directory, env={**os.environ, "PYTHONPATH": str(INTEGRATION), **environment},
                           capture_output=True, text=True, timeout=120)
 
 

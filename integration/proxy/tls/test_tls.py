@@ -13,7 +13,7 @@ from cryptography import x509
 from harness import clock, toml_table
 from harness.clock import DEADLINE
 from harness.monitoring.exposition import scrape
-from harness.protocols.pki import (DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream,
+from harness.protocols.pki import (DOMAIN, LEDGER, ROOT, UNTRUSTED, WEB, TlsClient, TlsSidecar, TlsUpstream,
                                    client_context, echo, get_as, tls_section)
 from harness.sidecar import Load, Sidecar, app, ask, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient, Truncated
@@ -59,7 +59,7 @@ def test_bodies_of_every_size_pass_and_the_end_is_announced(server, version, rng
 
 REFUSED = {
     "none": None,
-    "another root": STRANGER.issue(WEB.name),
+    "another root": UNTRUSTED.issue(WEB.name),
     "expired": ROOT.issue(WEB.name, lasts=-10),
     # These are issued when pytest collects the tests, which can be hours before it runs them.
     "not valid yet": ROOT.issue(WEB.name, begins=86400, lasts=2 * 86400),
@@ -169,8 +169,8 @@ def test_server_name_is_verified():
 
 
 def test_public_mode_uses_system_roots_and_sends_no_certificate():
-    with TlsUpstream(STRANGER.issue("127.0.0.1"), asks=False) as public, TlsUpstream(asks=False) as private, \
-            outbound(public.port, tls="public", environment={"SSL_CERT_FILE": str(STRANGER.ca)}) as sidecar:
+    with TlsUpstream(UNTRUSTED.issue("127.0.0.1"), asks=False) as public, TlsUpstream(asks=False) as private, \
+            outbound(public.port, tls="public", environment={"SSL_CERT_FILE": str(UNTRUSTED.ca)}) as sidecar:
         assert sidecar.get().status == 200
         assert public.connections[0].peer is None
         for port, mode, status in ((private.port, "public", 502), (private.port, "mutual", 200),
@@ -181,14 +181,14 @@ def test_public_mode_uses_system_roots_and_sends_no_certificate():
 
 def foreigner():
     """Returns a certificate whose owner trusts ROOT, but which ROOT did not issue."""
-    own = STRANGER.issue(WEB.name)
+    own = UNTRUSTED.issue(WEB.name)
     own.ca.write_bytes(ROOT.root)
     return own
 
 
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
 def test_failures_are_named(server, protocol):
-    with TlsUpstream(STRANGER.issue("127.0.0.1")) as impostor, Sidecar(to(server.upstream.port)) as plain:
+    with TlsUpstream(UNTRUSTED.issue("127.0.0.1")) as impostor, Sidecar(to(server.upstream.port)) as plain:
         for port, own, error, words in [(impostor.port, WEB, b"tls_certificate_error", b"certificate"),
                                         (server.port, foreigner(), b"tls_alert_received", b"unknown ca"),
                                         (plain.port, WEB, b"tls_protocol_error", b"does not speak TLS"),
@@ -312,7 +312,7 @@ def test_new_files_are_used_together_or_not_at_all(server):
                ("no unencrypted PEM private key", {},
                 lambda new: new.key.write_bytes(new.key.read_bytes()[:100])),
                ("larger than", {}, lambda new: new.ca.write_bytes(ROOT.root * 5000)),
-               ("corrupt", {}, lambda new: new.ca.write_bytes(STRANGER.root + ROOT.root[:200]))]
+               ("corrupt", {}, lambda new: new.ca.write_bytes(UNTRUSTED.root + ROOT.root[:200]))]
     with TlsSidecar(to(server.upstream.port), workers=2) as sidecar, TlsClient(sidecar.port) as old:
         assert ask(old).status == 200
         for words, keys, damage in damages:
@@ -326,10 +326,10 @@ def test_new_files_are_used_together_or_not_at_all(server):
             with TlsClient(sidecar.port) as client:
                 assert (client.serial(), ask(client).status, sidecar.ready()) == (LEDGER.serial, 200, True)
         new = ROOT.issue(signs=True).issue(LEDGER.name, lasts=1000)
-        new.ca.write_bytes(ROOT.root + STRANGER.root)
+        new.ca.write_bytes(ROOT.root + UNTRUSTED.root)
         sidecar.mount(new)
         sidecar.reload()
-        for own in (WEB, STRANGER.issue(WEB.name)):
+        for own in (WEB, UNTRUSTED.issue(WEB.name)):
             with TlsClient(sidecar.port, own) as client:
                 assert (client.serial(), ask(client).status) == (new.serial, 200)
         assert ask(old).status == 200

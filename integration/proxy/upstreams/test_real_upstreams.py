@@ -4,7 +4,7 @@ import pytest
 
 from harness import free_port
 from harness.monitoring.exposition import scrape
-from harness.protocols.pki import ROOT, STRANGER, WEB, TlsSidecar, TlsUpstream
+from harness.protocols.pki import ROOT, UNTRUSTED, WEB, TlsSidecar, TlsUpstream
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 from harness.traffic.resilience import endpoint_of
 from harness.upstream import ScriptedUpstream
@@ -19,7 +19,7 @@ def to(endpoint, route_keys=None, **keys):
 @pytest.fixture(scope="module")
 def sidecar():
     """Yields a sidecar whose system root certificates are those of the STRANGER CA."""
-    with Sidecar(route(respond={}), environment={"SSL_CERT_FILE": str(STRANGER.ca)}) as one:
+    with Sidecar(route(respond={}), environment={"SSL_CERT_FILE": str(UNTRUSTED.ca)}) as one:
         yield one
 
 
@@ -110,7 +110,7 @@ def reply_with_host(exchange):
 
 
 def test_a_public_server_gets_its_own_name(sidecar):
-    with TlsUpstream(STRANGER.issue("api.example", "localhost"), reply_with_host, asks=False) as api:
+    with TlsUpstream(UNTRUSTED.issue("api.example", "localhost"), reply_with_host, asks=False) as api:
         own = b"api.example:%d" % api.port
         use(sidecar, to(api.port, tls="public", server_name="api.example", health=CHECK))
         for host in ("localhost", "LocalHost:8080", "127.0.0.1:8080", "10.1.2.3", "[::1]:8080"):
@@ -130,18 +130,18 @@ def test_a_public_server_gets_its_own_name(sidecar):
 def test_ca_replaces_the_roots_of_the_system_and_is_renewed(sidecar, tmp_path):
     ca = tmp_path / "ca.crt"
     ca.write_bytes(ROOT.root)
-    with TlsUpstream(asks=False) as private, TlsUpstream(STRANGER.issue("127.0.0.1"), asks=False) as public:
+    with TlsUpstream(asks=False) as private, TlsUpstream(UNTRUSTED.issue("127.0.0.1"), asks=False) as public:
         for port, keys, status in ((private.port, {}, 502), (private.port, {"ca": str(ca)}, 200),
                                    (private.port, {}, 502), (public.port, {"ca": str(ca)}, 502)):
             use(sidecar, to(port, tls="public", limits={"hold": "0s"}, **keys))
             wait_until(lambda: (sidecar.get().status == 200) == (status == 200), what=f"{status} with {keys}")
         assert not public.heads
-        ca.write_bytes(STRANGER.root)
+        ca.write_bytes(UNTRUSTED.root)
         wait_until(lambda: sidecar.get().status == 200, 30, "the renewed roots", interval=0.2)
 
 
 def test_mutual_tls_shows_our_certificate_to_a_server_of_other_roots():
-    with TlsUpstream(STRANGER.issue("127.0.0.1"), reply_with_host) as partner, \
-            TlsSidecar(to(partner.port, tls="mutual", ca=str(STRANGER.ca)), WEB, "off") as sidecar:
+    with TlsUpstream(UNTRUSTED.issue("127.0.0.1"), reply_with_host) as partner, \
+            TlsSidecar(to(partner.port, tls="mutual", ca=str(UNTRUSTED.ca)), WEB, "off") as sidecar:
         assert sidecar.get(host="localhost").body == b"localhost"
         assert partner.connections[0].peer["subjectAltName"] == (("URI", WEB.name),)

@@ -231,13 +231,13 @@ def test_pinned_requests_are_not_batched(serve):
 def test_the_pinned_connection_is_the_credential_of_a_key_at_any_age(serve):
     with endpoints(with_login) as (app,):
         sidecar = serve(app.port, match={"path": "/"}, idempotency={"store": "keys"}, more=LATER)
-        with sidecar.client() as alice, sidecar.client() as bob, sidecar.client() as stranger:
+        with sidecar.client() as alice, sidecar.client() as bob, sidecar.client() as untrusted:
             log_in(alice)
             log_in(bob, "bob")
             let_connections_age(sidecar)
             assert post_on(alice, "tied").body == b"alice"
             assert post_on(alice, "tied").one("idempotent-replayed") == b"true"
-            assert b"alice" not in post_on(bob, "tied").body + post_on(stranger, "tied").body
+            assert b"alice" not in post_on(bob, "tied").body + post_on(untrusted, "tied").body
 
 
 @pytest.mark.parametrize("protocol", ["http1", "http2"])

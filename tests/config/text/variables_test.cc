@@ -56,8 +56,8 @@ TEST(Variables, DiagnosticsNeverLeakPartOfAValue) {
                                           std::string(70, '/') + "qzqzqzqzqzqzqzq qzq"};
     std::set<std::string> tried;
     // The set sorts the files, so that the order is the same on every file system.
-    const std::filesystem::recursive_directory_iterator folder(OUTRIDER_EXAMPLES);
-    const std::set<std::filesystem::directory_entry> examples(begin(folder), end(folder));
+    const std::filesystem::recursive_directory_iterator directory(OUTRIDER_EXAMPLES);
+    const std::set<std::filesystem::directory_entry> examples(begin(directory), end(directory));
     for (const auto& entry : examples) {
         if (entry.path().extension() != ".toml") continue;
         const std::string file = read_file(entry.path()).value();

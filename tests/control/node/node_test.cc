@@ -329,9 +329,9 @@ TEST_F(NodeAmongPeers, ARejectAfterTheHandshakeIsHandledToo) {
 TEST_F(NodeAmongPeers, AnUnknownPeerCannotStopTheNode) {
     start();
     {
-        const auto stranger = Peer::dial(port_);
-        stranger->send(rejected(proto::Reject::LOST_LOG));
-        EXPECT_EQ(stranger->receive().body_case(), proto::Frame::BODY_NOT_SET);
+        const auto unknown_peer = Peer::dial(port_);
+        unknown_peer->send(rejected(proto::Reject::LOST_LOG));
+        EXPECT_EQ(unknown_peer->receive().body_case(), proto::Frame::BODY_NOT_SET);
         const auto no_member = dialled_by("z");
         EXPECT_TRUE(no_member->receive().has_hello());
         no_member->send(rejected(proto::Reject::LOST_LOG));

@@ -40,10 +40,10 @@ class AccessLogWriterTest : public ::testing::Test {
   protected:
     AccessLogWriterTest() {
         std::string name = ::testing::TempDir() + "access_log_XXXXXX";
-        folder_ = ::mkdtemp(name.data());
-        path_ = folder_ + "/access.log";
+        directory_ = ::mkdtemp(name.data());
+        path_ = directory_ + "/access.log";
     }
-    ~AccessLogWriterTest() override { std::filesystem::remove_all(folder_); }
+    ~AccessLogWriterTest() override { std::filesystem::remove_all(directory_); }
 
     static std::unique_ptr<AccessLogWriter> open(AccessLogWriter::Options options) {
         auto writer = AccessLogWriter::open(std::move(options));
@@ -76,7 +76,7 @@ class AccessLogWriterTest : public ::testing::Test {
         return all;
     }
 
-    std::string folder_;
+    std::string directory_;
     std::string path_;
 };
 
@@ -136,7 +136,7 @@ TEST_F(AccessLogWriterTest, LosesNothingWhileWorkersAppendAndTheFileIsRotated) {
     writer->stop();
     EXPECT_EQ(writer->dropped_lines(), 0u);
     std::size_t count = 0;
-    for (const auto& file : std::filesystem::directory_iterator(folder_)) {
+    for (const auto& file : std::filesystem::directory_iterator(directory_)) {
         for (const auto& line : lines_of(read_file(file.path()))) {
             EXPECT_TRUE(whole(line)) << line;
             ++count;
@@ -175,7 +175,7 @@ TEST_F(AccessLogWriterTest, KeepsTheOldFileWhenTheNewOneCannotBeOpened) {
 }
 
 TEST_F(AccessLogWriterTest, SaysWhyATargetCannotBeOpened) {
-    const auto writer = AccessLogWriter::open({.target = folder_ + "/missing/access.log"});
+    const auto writer = AccessLogWriter::open({.target = directory_ + "/missing/access.log"});
     ASSERT_FALSE(writer.ok());
     EXPECT_THAT(writer.error().message, EndsWith("/missing/access.log: No such file or directory"));
 }

@@ -20,7 +20,7 @@ PathRequest served(std::string_view path, Duration wait = 1ms) {
 }
 
 PathRequest waiting(std::string_view path, Duration wait) {
-    return {.route = "app", .method = "GET", .path = path, .wait = wait, .lacks_head = true};
+    return {.route = "app", .method = "GET", .path = path, .wait = wait, .head_missing = true};
 }
 
 // Spells the number in letters, so that the path is not folded.

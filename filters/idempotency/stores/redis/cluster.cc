@@ -107,10 +107,10 @@ RedisSlots read_cluster_slots(const redisReply& reply, const config::HostPort& f
 bool RedisMembership::admits(const std::set<std::string>& ids, Instant now) {
     const auto is_known = [this](const std::string& id) { return known_.contains(id); };
     if (!known_.empty() && std::ranges::none_of(ids, is_known)) {
-        if (!only_strangers_since_) only_strangers_since_ = now;
-        if (now - *only_strangers_since_ < kRebuiltAfter) return false;
+        if (!only_unknown_nodes_since_) only_unknown_nodes_since_ = now;
+        if (now - *only_unknown_nodes_since_ < kRebuiltAfter) return false;
     }
-    only_strangers_since_.reset();
+    only_unknown_nodes_since_.reset();
     known_ = ids;
     return true;
 }

@@ -81,7 +81,7 @@ class RedisMembership {
 
   private:
     std::set<std::string> known_;
-    std::optional<Instant> only_strangers_since_;
+    std::optional<Instant> only_unknown_nodes_since_;
 };
 
 // Parses the reply of the server `from` to CLUSTER SLOTS, and skips malformed ranges. For any other reply the

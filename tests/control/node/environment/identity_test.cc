@@ -69,8 +69,8 @@ TEST(Identity, RefusesAnotherClustersData) {
     config::ControlSettings named = settings("a");
     named.cluster = "blue";
     EXPECT_THAT(refused(named, theirs, *theirs.founders), testing::HasSubstr("control.cluster"));
-    raft::Configuration strangers{{{.id = {9}, .voter = true, .address = "z=h:9"}}};
-    EXPECT_THAT(refused(other, theirs, strangers), testing::HasSubstr("a different cluster"));
+    raft::Configuration unknown_peers{{{.id = {9}, .voter = true, .address = "z=h:9"}}};
+    EXPECT_THAT(refused(other, theirs, unknown_peers), testing::HasSubstr("a different cluster"));
 }
 
 TEST(Identity, TheListMayFollowTheMembersAndMayLagBehind) {
