@@ -9,7 +9,7 @@ outrider_embed(outrider_cli ../examples/health.toml outrider::cli::tour::kHealth
 outrider_embed(outrider_cli ../examples/batch.toml outrider::cli::tour::kBatchExample)
 outrider_embed(outrider_cli ../examples/leader.toml outrider::cli::tour::kLeaderExample)
 outrider_embed(outrider_cli ../examples/fleet.toml outrider::cli::tour::kFleetExample)
-outrider_embed(outrider_cli ../examples/control/node.toml outrider::cli::tour::kQuorumExample)
+outrider_embed(outrider_cli ../examples/control/node.toml outrider::cli::tour::kControlPlaneExample)
 
 # The linker keeps the first copy of each inline function. The hot objects come first, so the optimized copy
 # is the one that it keeps.

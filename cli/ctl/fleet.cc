@@ -21,7 +21,7 @@ constexpr std::string_view kEmptyFleetAdvice =
 
 struct FleetCommand {
     CtlOptionsPtr options;
-    std::string prefix = config::QuorumSettings{}.prefix;
+    std::string prefix = config::ControlClientSettings{}.prefix;
     std::string service;  // empty for all services
 };
 

@@ -312,7 +312,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
     const auto arguments = std::make_shared<RolloutArguments>();
     arguments->options = options;
     rollout::Plan& plan = arguments->plan;
-    plan.keys.prefix = config::QuorumSettings{}.prefix;
+    plan.keys.prefix = config::ControlClientSettings{}.prefix;
     plan.by = config::process_environment()("USER").value_or("ctl") + "@" + config::host_name();
 
     auto* group = ctl.add_subcommand("rollout", "Roll out routes and clusters to all sidecars of a service");

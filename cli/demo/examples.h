@@ -12,7 +12,7 @@ extern const char* const kHealthExample;
 extern const char* const kBatchExample;
 extern const char* const kLeaderExample;
 extern const char* const kFleetExample;
-extern const char* const kQuorumExample;
+extern const char* const kControlPlaneExample;
 
 // Replaces the first occurrence of `from`. Throws SceneFailure if the example does not have that text.
 std::string with_replacement(std::string example, const std::string& from, const std::string& to);

@@ -9,7 +9,7 @@
 namespace outrider::cli::tour {
 namespace {
 
-constexpr int kQuorumNodes = 3;
+constexpr int kControlNodes = 3;
 constexpr const char* kSigningKeyFile = "rollout.key";
 
 // Each round of ten requests has a new payment, its retry, two lists and six balances.
@@ -41,7 +41,7 @@ Fleet::Fleet(Stage& stage, const FleetPorts& wanted) : stage_(stage) {
     signing_key_path_ = stage_.write_file(kSigningKeyFile, signing_key + "\n");
     sidecar_variables_["ROLLOUT_PUBLIC_KEY"] = ed25519::public_key_of(signing_key);
     sidecar_variables_["OUTRIDER_GOSSIP_KEY"] = "for this demonstration on loopback only";
-    start_quorum(wanted.fleet_page);
+    start_control_plane(wanted.fleet_page);
 
     sidecars_.push_back(start_pod({.name = "ledger-0",
                                    .config = kFleetExample,
@@ -56,14 +56,14 @@ Fleet::Fleet(Stage& stage, const FleetPorts& wanted) : stage_(stage) {
     }
 }
 
-void Fleet::start_quorum(Port wanted_page_port) {
-    const std::string file = stage_.write_file("node.toml", kQuorumExample);
+void Fleet::start_control_plane(Port wanted_page_port) {
+    const std::string file = stage_.write_file("node.toml", kControlPlaneExample);
     Variables variables;
-    for (int i = 0; i < kQuorumNodes; ++i) {
+    for (int i = 0; i < kControlNodes; ++i) {
         node_admin_ports_.push_back(stage_.reserve_port(i == 0 ? wanted_page_port : Port{0}));
         variables[fmt::format("PEER_{}", i)] = loopback(stage_.reserve_port());
     }
-    for (int i = 0; i < kQuorumNodes; ++i) {
+    for (int i = 0; i < kControlNodes; ++i) {
         const std::string name = fmt::format("core-{}", i);
         const std::string api = loopback(stage_.reserve_port());
         sidecar_variables_[fmt::format("QUORUM_{}", i)] = api;
@@ -90,7 +90,7 @@ Sidecar Fleet::start_pod(SidecarPlan plan) {
     return stage_.start_sidecar(std::move(plan));
 }
 
-void Fleet::kill_quorum() {
+void Fleet::kill_control_plane() {
     for (Process* node : nodes_)
         node->kill();
 }

@@ -24,7 +24,7 @@ class Fleet {
 
     // Starts a ledger and its sidecar, without load. Does not wait for the sidecar.
     Sidecar start_pod(SidecarPlan plan);
-    void kill_quorum();
+    void kill_control_plane();
 
     // Prepares a rollout: writes `config` to NAME.toml, and returns outrider's arguments for
     // applying that file.
@@ -43,7 +43,7 @@ class Fleet {
     Port page_port() const { return node_admin_ports_.front(); }
 
   private:
-    void start_quorum(Port wanted_page_port);
+    void start_control_plane(Port wanted_page_port);
 
     Stage& stage_;
     Variables sidecar_variables_;

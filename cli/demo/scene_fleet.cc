@@ -74,9 +74,9 @@ void roll_out_bad_version(Stage& stage, Fleet& fleet) {
     check(harmed == 1, "the bad config version did not fail on exactly one sidecar");
 }
 
-void join_without_quorum(Stage& stage, Fleet& fleet) {
+void join_without_control_plane(Stage& stage, Fleet& fleet) {
     say("All three control-plane nodes get kill -9. Then a new sidecar starts with the old config file.");
-    fleet.kill_quorum();
+    fleet.kill_control_plane();
     const Sidecar alone =
         fleet.start_pod({.name = "alone", .config = without_table(kFleetExample, "[gossip]")});
     stage.wait_for("the sidecar without gossip to start",
@@ -99,7 +99,7 @@ void show_fleet(Stage& stage) {
     Fleet fleet(stage, {});
     roll_out_good_version(stage, fleet);
     roll_out_bad_version(stage, fleet);
-    join_without_quorum(stage, fleet);
+    join_without_control_plane(stage, fleet);
 }
 
 }  // namespace outrider::cli::tour

@@ -13,9 +13,9 @@ namespace outrider::cli {
 namespace {
 
 // The chart fixes these values. Its StatefulSet, its headless Service and the Secret share one name.
-constexpr const char* kQuorumName = "outrider-control";
-constexpr int kQuorumNodes = 3;
-constexpr std::uint16_t kQuorumPort = 2379;
+constexpr const char* kControlName = "outrider-control";
+constexpr int kControlNodes = 3;
+constexpr std::uint16_t kControlPort = 2379;
 
 constexpr const char* kControlAnnotation = "outrider/control";
 constexpr const char* kStateVolume = "outrider-state";
@@ -40,10 +40,10 @@ std::string gossip_pool(const Workload& workload, const InjectPlan& plan) {
 }
 
 // The names end in .svc, because a cluster's domain need not be cluster.local.
-std::vector<std::string> quorum_nodes(const InjectPlan& plan) {
+std::vector<std::string> control_nodes(const InjectPlan& plan) {
     std::vector<std::string> nodes;
-    for (int node = 0; node < kQuorumNodes; ++node)
-        nodes.push_back(fmt::format("{0}-{1}.{0}.{2}.svc:{3}", kQuorumName, node, plan.control, kQuorumPort));
+    for (int node = 0; node < kControlNodes; ++node)
+        nodes.push_back(fmt::format("{0}-{1}.{0}.{2}.svc:{3}", kControlName, node, plan.control, kControlPort));
     return nodes;
 }
 
@@ -53,7 +53,7 @@ void add_control_variables(const Workload& workload, const InjectPlan& plan, Jso
         named_entry(env, name) = {{"name", name}, {"value", value}};
     };
     const auto set_from_secret = [&env](const char* name, const char* key) {
-        const Json reference = {{"name", kQuorumName}, {"key", key}};
+        const Json reference = {{"name", kControlName}, {"key", key}};
         named_entry(env, name) = {{"name", name}, {"valueFrom", {{"secretKeyRef", reference}}}};
     };
 
@@ -67,7 +67,7 @@ void add_control_variables(const Workload& workload, const InjectPlan& plan, Jso
               "$(OUTRIDER_GOSSIP_SECRET).$(POD_NAMESPACE)." + gossip_pool(workload, plan));
 
     // `outrider ctl` reads these two. A user-supplied config file may give the service another name.
-    set_value("OUTRIDER_ENDPOINTS", fmt::to_string(fmt::join(quorum_nodes(plan), ",")));
+    set_value("OUTRIDER_ENDPOINTS", fmt::to_string(fmt::join(control_nodes(plan), ",")));
     if (!plan.own_file) set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
 }
 
@@ -136,8 +136,8 @@ std::string control_namespace(const Workload& workload, const InjectOptions& opt
 std::string control_settings(const InjectPlan& plan) {
     // After a restart of the control plane, DNS may still return the old addresses of all nodes. The
     // Service's address does not change.
-    std::vector<std::string> endpoints = quorum_nodes(plan);
-    endpoints.push_back(fmt::format("{}-api.{}.svc:{}", kQuorumName, plan.control, kQuorumPort));
+    std::vector<std::string> endpoints = control_nodes(plan);
+    endpoints.push_back(fmt::format("{}-api.{}.svc:{}", kControlName, plan.control, kControlPort));
 
     // Gossip treats 0.0.0.0 as [::] if the pod has an IPv6 address.
     return fmt::format(R"(state   = "{0}"
@@ -178,7 +178,7 @@ std::string gossip_service_name(const Workload& workload) {
 
 void join_control(Workload& workload, const InjectPlan& plan) {
     Json& metadata = workload.wanted_template()["metadata"];
-    metadata["labels"][kQuorumClientLabel] = "true";
+    metadata["labels"][kControlClientLabel] = "true";
     metadata["labels"][kGossipLabel] = gossip_pool(workload, plan);
     metadata["annotations"][kControlAnnotation] = plan.control;
 
@@ -200,11 +200,11 @@ Json control_ingress_rules(const Workload& workload, const InjectPlan& plan) {
 Json control_egress_rules(const Workload& workload, const InjectPlan& plan) {
     if (plan.control.empty()) return Json::array();
     const Json gossip = {{"to", gossip_peers(workload, plan)}, {"ports", udp_and_tcp(plan.gossip_port)}};
-    const Json quorum = {{"to", peers_in_namespace(plan.control, "app", kQuorumName)},
-                         {"ports", Json::array({{{"port", kQuorumPort}}})}};
+    const Json control_plane = {{"to", peers_in_namespace(plan.control, "app", kControlName)},
+                         {"ports", Json::array({{{"port", kControlPort}}})}};
     const Json dns = {{"to", peers_in_namespace("kube-system", "k8s-app", "kube-dns")},
                       {"ports", udp_and_tcp(kDnsPort)}};
-    return Json::array({gossip, quorum, dns});
+    return Json::array({gossip, control_plane, dns});
 }
 
 }  // namespace outrider::cli

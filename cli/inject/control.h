@@ -21,7 +21,7 @@ inline constexpr std::uint16_t kDefaultGossipPort = 7946;
 inline constexpr const char* kGossipLabel = "outrider/gossip";
 
 // The control plane's NetworkPolicy admits only pods with this label.
-inline constexpr const char* kQuorumClientLabel = "outrider-control-client";
+inline constexpr const char* kControlClientLabel = "outrider-control-client";
 
 // Returns the control plane's namespace from --control, or else from an earlier injection. An empty result
 // means that the workload does not use a control plane. Throws InjectRefusal if the pods could not find the

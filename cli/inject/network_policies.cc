@@ -33,7 +33,7 @@ Json own_labels(const Workload& workload) {
     if (labels.is_object()) {
         labels.erase(kServiceLabel);
         labels.erase(kGossipLabel);
-        labels.erase(kQuorumClientLabel);
+        labels.erase(kControlClientLabel);
     }
     return labels;
 }

@@ -267,11 +267,11 @@ bool is_unedited(const std::string& file) {
 
 std::string lines_for_options(const InjectPlan& plan) {
     std::string text = "\n[node]\n";
-    const bool joins_quorum = !plan.control.empty();
-    if (!plan.keys_secret.empty() || joins_quorum)
+    const bool joins_control_plane = !plan.control.empty();
+    if (!plan.keys_secret.empty() || joins_control_plane)
         text += service_line(plan.service.empty() ? "YOUR-SERVICE" : plan.service);
-    if (plan.standby || joins_quorum) text += "address = \"${POD_IP}\"\n";
-    if (joins_quorum) text += control_settings(plan);
+    if (plan.standby || joins_control_plane) text += "address = \"${POD_IP}\"\n";
+    if (joins_control_plane) text += control_settings(plan);
     if (plan.standby) text += leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
     const std::string guard =

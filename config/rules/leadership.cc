@@ -51,13 +51,13 @@ void apply_kubernetes_rules(TableReader& table, LeadershipSettings& settings) {
 
 }  // namespace
 
-void apply_rules(TableReader& table, QuorumSettings& settings) {
+void apply_rules(TableReader& table, ControlClientSettings& settings) {
     if (!table.has("tls") && table.has("secret")) settings.tls = tls::Mode::kSecret;
     if (settings.tls == tls::Mode::kSecret && !table.has("secret"))
         table.error("tls", "\"secret\" requires control.secret; add secret = \"${OUTRIDER_CONTROL_SECRET}\"");
 
     check_client_tls(table, settings.tls, settings.server_name);
-    const bool has_https_url = std::ranges::any_of(settings.endpoints, &QuorumEndpoint::https);
+    const bool has_https_url = std::ranges::any_of(settings.endpoints, &ControlEndpoint::https);
     if (has_https_url && !tls::uses_certificates(settings.tls) && !table.has_error("tls")) {
         const std::string mode = settings.tls == tls::Mode::kOff ? "off" : "secret";
         table.error("endpoints",

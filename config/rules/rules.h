@@ -23,7 +23,7 @@ void apply_rules(TableReader& table, RouteSettings& settings);
 void apply_rules(TableReader& table, ClusterSettings& settings);
 void apply_rules(TableReader& table, StoreSettings& settings);
 void apply_rules(TableReader& table, LeadershipSettings& settings);
-void apply_rules(TableReader& table, QuorumSettings& settings);
+void apply_rules(TableReader& table, ControlClientSettings& settings);
 
 // Checks the keys tls and server_name of a table that describes a server. The mode kOptional is an error, and
 // is reset to kOff.

@@ -83,11 +83,11 @@ bool uses_registry(const Settings& settings) {
 
 void check_members(const Settings& settings, Diagnostics& diagnostics) {
     // A sidecar that uses the control plane for leadership alone takes no part in rollouts or the registry.
-    const bool elects_through_quorum =
+    const bool elects_through_control_plane =
         std::any_of(settings.leadership.begin(), settings.leadership.end(),
                     [](const auto& group) { return group.backend == LeadershipBackend::kControl; });
     if (settings.control && settings.node.service.empty() &&
-        (!elects_through_quorum || uses_registry(settings)))
+        (!elects_through_control_plane || uses_registry(settings)))
         diagnostics.error("node.service", "is required with [control], for example service = \"ledger\"");
 
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {

@@ -16,14 +16,14 @@ constexpr Choice<Reads> kReads[] = {{"leader", Reads::kLeader}, {"followers", Re
 
 }  // namespace
 
-void describe(FieldVisitor& v, QuorumSettings& s) {
-    v.list("endpoints", s.endpoints, parse_quorum_endpoint, {1, 64},
+void describe(FieldVisitor& v, ControlClientSettings& s) {
+    v.list("endpoints", s.endpoints, parse_control_endpoint, {1, 64},
            {.required = "endpoints = [\"core-0:2379\", \"core-1:2379\", \"core-2:2379\"]",
             .values =
                 "addresses: `\"host:port\"`, `\"http://host:port\"` or, with `tls`, `\"https://host:port\"`",
             .doc = "The addresses of the control-plane nodes. A sidecar uses one node at a time, and "
                    "switches to another if that one fails."});
-    v.field("prefix", s.prefix, parse_quorum_prefix,
+    v.field("prefix", s.prefix, parse_control_prefix,
             {.values = "1 to 200 characters",
              .doc = "The prefix of every key in the control plane. Environments that share a control plane "
                     "need different prefixes."});

@@ -17,8 +17,8 @@ inline constexpr std::size_t kSecretsMax = 4;
 
 // Holds a sidecar's [control] table: how to reach the control plane, which stores leases and configuration.
 // The control plane may be `outrider control` or etcd.
-struct QuorumSettings {
-    std::vector<QuorumEndpoint> endpoints;
+struct ControlClientSettings {
+    std::vector<ControlEndpoint> endpoints;
     std::string prefix = "outrider/";
 
     // Never kOptional. If the config file sets `secret` and omits `tls`, validation sets kSecret.
@@ -27,10 +27,10 @@ struct QuorumSettings {
     std::string server_name{};
     std::vector<std::string> rollout_keys{};
     std::vector<std::string> secrets{};
-    friend bool operator==(const QuorumSettings&, const QuorumSettings&) = default;
+    friend bool operator==(const ControlClientSettings&, const ControlClientSettings&) = default;
 };
 
-void describe(FieldVisitor& v, QuorumSettings& s);
+void describe(FieldVisitor& v, ControlClientSettings& s);
 
 // Holds [gossip], by which sidecars find each other without a control plane.
 struct GossipSettings {

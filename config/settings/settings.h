@@ -30,7 +30,7 @@ struct Settings {
     std::vector<RouteSettings> routes;
     std::vector<ClusterSettings> clusters;
     std::vector<StoreSettings> stores;  // sorted by name
-    std::optional<QuorumSettings> control;
+    std::optional<ControlClientSettings> control;
     std::optional<GossipSettings> gossip;
     std::vector<LeadershipSettings> leadership;  // sorted by name
     friend bool operator==(const Settings&, const Settings&) = default;

@@ -186,11 +186,11 @@ Result<HostPort> parse_endpoint(std::string_view text) {
     return is_unix_socket(text) ? parse_unix_socket(text) : parse_host_port(text);
 }
 
-std::string to_string(const QuorumEndpoint& endpoint) {
+std::string to_string(const ControlEndpoint& endpoint) {
     return (endpoint.https ? "https://" : "") + to_string(HostPort{endpoint.host, endpoint.port});
 }
 
-Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text) {
+Result<ControlEndpoint> parse_control_endpoint(std::string_view text) {
     // The message must not quote the text, which may hold a password.
     if (text.find('@') != std::string_view::npos)
         return Error{
@@ -204,7 +204,7 @@ Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text) {
 
     const Result<HostPort> address = parse_host_port(text);
     if (!address) return address.error();
-    return QuorumEndpoint{*address, https};
+    return ControlEndpoint{*address, https};
 }
 
 Result<HostPort> parse_listen_or_unix(std::string_view text) {

@@ -19,7 +19,7 @@ namespace {
 constexpr std::string_view kWithRetryAfter = "+retry-after";
 constexpr std::size_t kPolicyUrlMax = 2048;
 constexpr std::size_t kKeyPrefixMax = 64;
-constexpr std::size_t kQuorumPrefixMax = 200;
+constexpr std::size_t kControlPrefixMax = 200;
 constexpr std::size_t kSecretMin = 32;
 constexpr std::size_t kSecretMax = 256;
 constexpr std::size_t kGrpcServiceMax = 127;
@@ -133,9 +133,9 @@ Result<std::string> parse_public_key(std::string_view text) {
     return Error{"must be a public key, as printed by `outrider ctl rollout keygen`"};
 }
 
-Result<std::string> parse_quorum_prefix(std::string_view text) {
-    if (!text.empty() && text.size() <= kQuorumPrefixMax) return std::string(text);
-    return Error{"must have 1 to " + std::to_string(kQuorumPrefixMax) + " characters"};
+Result<std::string> parse_control_prefix(std::string_view text) {
+    if (!text.empty() && text.size() <= kControlPrefixMax) return std::string(text);
+    return Error{"must have 1 to " + std::to_string(kControlPrefixMax) + " characters"};
 }
 
 }  // namespace outrider::config

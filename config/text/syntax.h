@@ -70,7 +70,7 @@ Result<HostPort> parse_endpoint(std::string_view text);
 bool is_unix_socket(std::string_view host);
 
 // Accepts "host:port", also as a URL with http:// or https://.
-Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text);
+Result<ControlEndpoint> parse_control_endpoint(std::string_view text);
 
 // Accepts an IP literal or "localhost", with a port from 0 to 65535.
 Result<HostPort> parse_listen(std::string_view text);
@@ -141,7 +141,7 @@ Result<std::string> parse_key_prefix(std::string_view text);
 Result<std::string> parse_grpc_service(std::string_view text);
 Result<std::string> parse_secret(std::string_view text);
 Result<std::string> parse_public_key(std::string_view text);
-Result<std::string> parse_quorum_prefix(std::string_view text);
+Result<std::string> parse_control_prefix(std::string_view text);
 
 // Returns the shortest text that parses to `value`. Magnitudes from 0.001 to below 1e16 get no exponent.
 std::string number_text(double value);

@@ -18,11 +18,11 @@ std::string to_string(const HostPort& address);
 
 // The address of one control-plane node. `https` is true if the file wrote an https:// URL, as etcd's users
 // do. The rules then require TLS.
-struct QuorumEndpoint : HostPort {
+struct ControlEndpoint : HostPort {
     bool https = false;
-    friend bool operator==(const QuorumEndpoint&, const QuorumEndpoint&) = default;
+    friend bool operator==(const ControlEndpoint&, const ControlEndpoint&) = default;
 };
-std::string to_string(const QuorumEndpoint& endpoint);
+std::string to_string(const ControlEndpoint& endpoint);
 
 // Names a part of a request, such as one header, by which requests are hashed, limited or told apart. Each
 // setting accepts some of the kinds (syntax.h). filters/selector.h extracts the value from a request.

@@ -224,7 +224,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     // Checking a stored version may crash the process, so wait for the control plane first in case it has an
     // undo. A proposal is compared with the version being served, so its check waits until the sidecar has
     // started.
-    if (waits_for_quorum(now) || (proposed && !started_)) return std::nullopt;
+    if (waits_for_control_plane(now) || (proposed && !started_)) return std::nullopt;
     // Without the current text, the check would compare the proposal's guardrails with those of the local
     // config file.
     if (proposed && current()->stage < Stage::kFetched) return std::nullopt;
@@ -356,7 +356,7 @@ bool Participant::locked_out() const {
     return denied_ && !knows_version && (!started_ || suspended());
 }
 
-bool Participant::waits_for_quorum(Instant now) const {
+bool Participant::waits_for_control_plane(Instant now) const {
     // If this sidecar crashed as a canary, the crash ended the canary phase, so it is unlikely to have missed
     // a commit.
     const bool missed = in_doubt() && saved_.accepted.id != crashed_trial_;
@@ -367,7 +367,7 @@ bool Participant::waits_for_quorum(Instant now) const {
 // Returns the version to serve outside of canary phases, or nullopt while startup is still waiting.
 std::optional<Version> Participant::wanted_version(Instant now) const {
     const Candidate& committed = *current();
-    if (waits_for_quorum(now)) return std::nullopt;
+    if (waits_for_control_plane(now)) return std::nullopt;
 
     if (locked_out()) return Version::none();
     if (committed.good()) return committed.version;

@@ -203,7 +203,7 @@ class Participant {
     bool has_keys() const { return !public_keys_.empty(); }
 
     // True if the control plane's current version does not have the signature that this sidecar needs.
-    bool distrusts_quorum() const { return current_defect_ == Defect::kUnsigned; }
+    bool distrusts_control_plane() const { return current_defect_ == Defect::kUnsigned; }
 
     // Returns the encoded commit of committed(), for other gossip members. The result is empty unless the
     // commit is signed and this sidecar has its text.
@@ -265,7 +265,7 @@ class Participant {
     const Candidate* current() const;
     const Candidate* next() const;
     std::optional<Version> wanted_version(Instant now) const;
-    bool waits_for_quorum(Instant now) const;
+    bool waits_for_control_plane(Instant now) const;
     bool may_try(Instant now);
     std::optional<Serve> next_switch(Instant now);
     void vote();

@@ -10,7 +10,7 @@ import pytest
 
 from apps.recipes import configuration
 from harness import Process, accepts, clock, free_port, node_environment
-from harness.control.quorum import Quorum
+from harness.control.control_plane import ControlPlane
 from harness.sidecar import Sidecar, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
@@ -35,15 +35,15 @@ class Server(Process):
 
 
 class Member(Sidecar):
-    def __init__(self, number, server, quorum):
+    def __init__(self, number, server, control_plane):
         super().__init__("", listeners="", environment={"POD_IP": "127.0.0.1", "ROOMS_SECRET": "s" * 32})
-        self.host_name, self.server, self.quorum = f"rooms-{number}", server, quorum
+        self.host_name, self.server, self.control_plane = f"rooms-{number}", server, control_plane
 
     def text(self):
         self.body = configuration("y-websocket", {
             "[node]": f'[node]\nname = "{self.host_name}"',
             "0.0.0.0:8080": f"127.0.0.1:{self.port}", "127.0.0.1:1234": f"127.0.0.1:{self.server.port}",
-            **{f"core-{i}:2379": f"127.0.0.1:{node.port}" for i, node in enumerate(self.quorum.nodes)}})
+            **{f"core-{i}:2379": f"127.0.0.1:{node.port}" for i, node in enumerate(self.control_plane.nodes)}})
         return super().text()
 
 
@@ -111,10 +111,10 @@ def test_without_outrider_clients_at_different_servers_do_not_converge(stack):
 
 
 def test_rooms_converge_while_members_die_freeze_return_and_stop(stack):
-    quorum = Quorum()
-    stack.callback(quorum.stop, check=False)
-    quorum.start()
-    members = [start(stack, Member(number, start(stack, Server()), quorum)) for number in range(3)]
+    control_plane = ControlPlane()
+    stack.callback(control_plane.stop, check=False)
+    control_plane.start()
+    members = [start(stack, Member(number, start(stack, Server()), control_plane)) for number in range(3)]
     first, second, third = members
     wait_for_shares(members)
     clients = Clients(stack, [member.port for member in members])

@@ -17,40 +17,40 @@ import pytest
 from harness import clock, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.control.quorum import ControlNode, Quorum, Refused, copied_data, raw, refused, text
+from harness.control.control_plane import ControlNode, ControlPlane, Refused, copied_data, raw, refused, text
 from harness.sidecar import run, run_unprivileged, wait_until
 
 pytestmark = pytest.mark.unsanitized
 
 
 @pytest.fixture(scope="module")
-def quorum_of_module():
-    quorum = Quorum().start()
-    yield quorum
-    quorum.stop()
+def control_plane_of_module():
+    control_plane = ControlPlane().start()
+    yield control_plane
+    control_plane.stop()
 
 
 @pytest.fixture
-def quorum(quorum_of_module):
-    yield quorum_of_module
-    for node in quorum_of_module.nodes:
+def control_plane(control_plane_of_module):
+    yield control_plane_of_module
+    for node in control_plane_of_module.nodes:
         assert node.alive(), f"{node.node_name} ended with {node.child.returncode}:\n{node.log()}"
 
 
 # ---- the key space over every node -------------------------------------------------------------------------
 
-def test_acknowledged_writes_are_readable_at_every_node(quorum):
-    for i, node in enumerate(quorum.nodes):
+def test_acknowledged_writes_are_readable_at_every_node(control_plane):
+    for i, node in enumerate(control_plane.nodes):
         response = node.put(f"each/{i}", f"value {i}")
         assert set(response["header"]) == {"cluster_id", "member_id", "revision", "raft_term"}
-        for other in quorum.nodes:
+        for other in control_plane.nodes:
             assert other.range(f"each/{i}") == {f"each/{i}": f"value {i}"}
 
 
-def test_a_transaction_decides_once_for_all_nodes(quorum):
+def test_a_transaction_decides_once_for_all_nodes(control_plane):
     key = text("lock")
     won = []
-    for node in quorum.nodes:
+    for node in control_plane.nodes:
         response = node.call("/kv/txn", {
             "compare": [{"key": key, "target": "VERSION", "result": "EQUAL", "version": "0"}],
             "success": [{"request_put": {"key": key, "value": text(node.node_name)}}],
@@ -61,8 +61,8 @@ def test_a_transaction_decides_once_for_all_nodes(quorum):
     assert won == [True, False, False]
 
 
-def test_range_deletes_and_old_revisions(quorum):
-    node = quorum.nodes[1]
+def test_range_deletes_and_old_revisions(control_plane):
+    node = control_plane.nodes[1]
     first = int(node.put("old/a", "1")["header"]["revision"])
     node.put("old/a", "2")
     node.put("old/b", "3")
@@ -74,12 +74,12 @@ def test_range_deletes_and_old_revisions(quorum):
     assert node.range("old/", range_end=text("old0")) == {}
 
 
-def test_compacted_and_future_revisions(quorum):
-    node = quorum.nodes[2]
+def test_compacted_and_future_revisions(control_plane):
+    node = control_plane.nodes[2]
     first = int(node.put("gone", "1")["header"]["revision"])
     last = int(node.put("gone", "2")["header"]["revision"])
     node.call("/kv/compaction", {"revision": str(last)})
-    for other in quorum.nodes:
+    for other in control_plane.nodes:
         assert refused(other.range, "gone", revision=str(first)) == (
             400, "etcdserver: mvcc: required revision has been compacted", 11)
         assert refused(other.range, "gone", revision=str(last + 10**6)) == (
@@ -95,11 +95,11 @@ def test_compacted_and_future_revisions(quorum):
 
 # ---- leases ------------------------------------------------------------------------------------------------
 
-def test_leases_are_the_same_at_every_node(quorum):
-    lease = quorum.nodes[0].call("/lease/grant", {"TTL": "60", "ID": "4711"})
+def test_leases_are_the_same_at_every_node(control_plane):
+    lease = control_plane.nodes[0].call("/lease/grant", {"TTL": "60", "ID": "4711"})
     assert (lease["ID"], lease["TTL"]) == ("4711", "60")
-    quorum.nodes[1].put("leased", "x", lease="4711")
-    for node in quorum.nodes:
+    control_plane.nodes[1].put("leased", "x", lease="4711")
+    for node in control_plane.nodes:
         observed = node.call("/lease/timetolive", {"ID": "4711", "keys": True})
         assert (50 <= int(observed["TTL"]) <= 60 and observed["grantedTTL"] == "60"
                 and observed["keys"] == [text("leased")])
@@ -111,19 +111,19 @@ def test_leases_are_the_same_at_every_node(quorum):
             assert unknown["ID"] == "99999" and "TTL" not in unknown
             stream.end_input()
             assert stream.next() is None
-    assert refused(quorum.nodes[2].call, "/lease/grant", {"TTL": "60", "ID": "4711"}) == (
+    assert refused(control_plane.nodes[2].call, "/lease/grant", {"TTL": "60", "ID": "4711"}) == (
         412, "etcdserver: lease already exists", 9)
-    quorum.nodes[2].call("/lease/revoke", {"ID": "4711"})
-    assert quorum.nodes[0].range("leased") == {}
-    assert refused(quorum.nodes[1].call, "/kv/lease/revoke", {"ID": "4711"}) == (
+    control_plane.nodes[2].call("/lease/revoke", {"ID": "4711"})
+    assert control_plane.nodes[0].range("leased") == {}
+    assert refused(control_plane.nodes[1].call, "/kv/lease/revoke", {"ID": "4711"}) == (
         404, "etcdserver: requested lease not found", 5)
-    assert refused(quorum.nodes[1].put, "leased", "x", lease="4711") == (
+    assert refused(control_plane.nodes[1].put, "leased", "x", lease="4711") == (
         404, "etcdserver: requested lease not found", 5)
-    assert quorum.nodes[1].call("/lease/timetolive", {"ID": "4711"})["TTL"] == "-1"
+    assert control_plane.nodes[1].call("/lease/timetolive", {"ID": "4711"})["TTL"] == "-1"
 
 
-def test_an_expired_lease_deletes_its_keys(quorum):
-    node = quorum.followers()[0]
+def test_an_expired_lease_deletes_its_keys(control_plane):
+    node = control_plane.followers()[0]
     lease = node.call("/lease/grant", {"TTL": "2"})["ID"]
     node.put("mortal", "x", lease=lease)
     with node.stream("/watch", {"create_request": {"key": text("mortal")}}) as stream:
@@ -134,25 +134,25 @@ def test_an_expired_lease_deletes_its_keys(quorum):
 
 # ---- watches -----------------------------------------------------------------------------------------------
 
-def test_a_watch_sees_every_change_once_and_in_order(quorum):
+def test_a_watch_sees_every_change_once_and_in_order(control_plane):
     streams = [node.stream("/watch", {"create_request": {"key": text("w/"), "range_end": text("w0")}})
-               for node in quorum.nodes]
+               for node in control_plane.nodes]
     created = [int(stream.next()["header"]["revision"]) for stream in streams]
     for i in range(30):
-        quorum.nodes[i % 3].put(f"w/{i % 5}", str(i))
+        control_plane.nodes[i % 3].put(f"w/{i % 5}", str(i))
     for stream in streams:
         events = stream.events(30)
         assert [raw(event["kv"]["value"]) for event in events] == [b"%d" % i for i in range(30)]
         stream.close()
-    with quorum.nodes[1].stream("/watch",
+    with control_plane.nodes[1].stream("/watch",
                                 {"create_request": {"key": text("w/"), "range_end": text("w0"),
                                                     "start_revision": str(min(created) + 1)}}) as again:
         again.next()
         assert [raw(event["kv"]["value"]) for event in again.events(30)] == [b"%d" % i for i in range(30)]
 
 
-def test_watches_of_one_stream_are_created_and_canceled(quorum):
-    with quorum.nodes[0].stream("/watch", {"create_request": {"key": text("p")}}) as stream:
+def test_watches_of_one_stream_are_created_and_canceled(control_plane):
+    with control_plane.nodes[0].stream("/watch", {"create_request": {"key": text("p")}}) as stream:
         assert stream.next().get("watch_id") is None  # an omitted ID means 0
         stream.send({"create_request": {"key": text("q"), "watch_id": "7", "prev_kv": True}})
         assert stream.next()["watch_id"] == "7"
@@ -160,20 +160,20 @@ def test_watches_of_one_stream_are_created_and_canceled(quorum):
         assert stream.next()["cancel_reason"] == "mvcc: duplicate watch ID provided on the WatchStream"
         stream.send({"create_request": {"key": text("z"), "range_end": text("a")}})
         assert stream.next()["cancel_reason"] == "mvcc: watcher range is empty"
-        quorum.nodes[1].put("q", "1")
+        control_plane.nodes[1].put("q", "1")
         assert stream.next()["watch_id"] == "7"
         stream.send({"progress_request": {}})
         observed = stream.next()
         assert observed["watch_id"] == "-1" and int(observed["header"]["revision"]) > 1
         stream.send({"cancel_request": {"watch_id": "7"}})
         assert stream.next()["canceled"]
-        quorum.nodes[1].put("q", "2")
-        quorum.nodes[1].put("p", "3")
+        control_plane.nodes[1].put("q", "2")
+        control_plane.nodes[1].put("p", "3")
         assert raw(stream.events(1)[0]["kv"]["key"]) == b"p"
 
 
-def test_watches_per_stream_are_limited(quorum):
-    with quorum.nodes[0].stream("/watch", {"create_request": {"key": text("many")}}) as stream:
+def test_watches_per_stream_are_limited(control_plane):
+    with control_plane.nodes[0].stream("/watch", {"create_request": {"key": text("many")}}) as stream:
         assert stream.next()["created"]
         for _ in range(99):
             for _ in range(101):
@@ -193,8 +193,8 @@ def filled(node, name, count=24):
     return revisions[0], revisions[-1]
 
 
-def test_a_watch_that_is_behind_tells_its_progress_when_it_has_caught_up(quorum):
-    node = quorum.nodes[0]
+def test_a_watch_that_is_behind_tells_its_progress_when_it_has_caught_up(control_plane):
+    node = control_plane.nodes[0]
     first, last = filled(node, "behind")
     with node.stream("/watch",
                      {"create_request": {"key": text("behind"), "start_revision": str(first)}}) as stream:
@@ -206,8 +206,8 @@ def test_a_watch_that_is_behind_tells_its_progress_when_it_has_caught_up(quorum)
     node.call("/kv/deleterange", {"key": text("behind")})
 
 
-def test_canceled_watch_sends_no_progress_notification(quorum):
-    node = quorum.nodes[0]
+def test_canceled_watch_sends_no_progress_notification(control_plane):
+    node = control_plane.nodes[0]
     first, _ = filled(node, "cancelled")
     with node.stream("/watch", {"create_request": {"key": text("idle")}}) as stream:
         stream.send({"create_request": {"key": text("cancelled"), "watch_id": "7",
@@ -220,9 +220,9 @@ def test_canceled_watch_sends_no_progress_notification(quorum):
     node.call("/kv/deleterange", {"key": text("cancelled")})
 
 
-def test_a_client_that_does_not_read_gets_backpressure(quorum):
+def test_a_client_that_does_not_read_gets_backpressure(control_plane):
     """Without backpressure, the client's unread responses would accumulate in the node's memory."""
-    node = quorum.nodes[1]
+    node = control_plane.nodes[1]
     message = b"17\r\n" + b'{"progress_request":{}}' + b"\r\n"
     with node.stream("/watch") as stream:
         stream.socket.settimeout(2)
@@ -243,8 +243,8 @@ def test_a_client_that_does_not_read_gets_backpressure(quorum):
         rest.join()
 
 
-def test_watcher_disconnects_do_no_harm(quorum):
-    node = quorum.nodes[0]
+def test_watcher_disconnects_do_no_harm(control_plane):
+    node = control_plane.nodes[0]
     for linger in (True, False):
         streams = [node.stream("/watch", {"create_request": {"key": text("hang")}}) for _ in range(20)]
         for stream in streams:
@@ -254,7 +254,7 @@ def test_watcher_disconnects_do_no_harm(quorum):
 
         def write(value=big, stopped=stop):
             while not stopped.is_set():
-                quorum.nodes[1].put("hang", value)
+                control_plane.nodes[1].put("hang", value)
 
         writer = threading.Thread(target=write)
         writer.start()
@@ -267,27 +267,27 @@ def test_watcher_disconnects_do_no_harm(quorum):
     wait_until(lambda: node.metric("outrider_control_watchers") == 0, DEADLINE, "no watchers")
 
 
-def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(quorum):
-    node = quorum.nodes[2]
+def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(control_plane):
+    node = control_plane.nodes[2]
     with node.stream("/watch", {"create_request": {"key": text("slow")}}) as stream:
         assert stream.next()["created"]
         filled(node, "slow", 24)
         values = [raw(event["kv"]["value"])[:6] for event in stream.events(24)]
         assert values == [b"%06d" % i for i in range(24)]
-    quorum.nodes[0].call("/kv/deleterange", {"key": text("slow")})
+    control_plane.nodes[0].call("/kv/deleterange", {"key": text("slow")})
 
 
 # ---- bad input ---------------------------------------------------------------------------------------------
 
-def test_oversized_requests_are_refused(quorum):
-    node = quorum.nodes[0]
+def test_oversized_requests_are_refused(control_plane):
+    node = control_plane.nodes[0]
     assert refused(node.put, "big", "x" * (1600 << 10)) == (400, "etcdserver: request is too large", 3)
     assert refused(node.put, "big", "x" * (6 << 20)) == (400, "etcdserver: request is too large", 3)
     ops = [{"request_put": {"key": text(f"op{i}"), "value": ""}} for i in range(129)]
     assert refused(node.call, "/kv/txn", {"success": ops}) == (
         400, "etcdserver: too many operations in txn request", 3)
     node.put("big", "x" * (1 << 20))
-    assert len(quorum.nodes[1].range("big")["big"]) == 1 << 20
+    assert len(control_plane.nodes[1].range("big")["big"]) == 1 << 20
 
 
 @pytest.mark.parametrize("path,body,status", [
@@ -295,8 +295,8 @@ def test_oversized_requests_are_refused(quorum):
     ("/v3/kv/put", b"{}", 400),
     ("/v3/nowhere", b"{}", 404), ("/v3/watch", b"}", 400), ("/v3/watch", b"[" * 1000, 400),
     ("/v3/lease/keepalive", b'{"ID":"x"}', 400), ("/v3/kv/txn", b"[" * 100_000, 400)])
-def test_malformed_requests_are_refused(quorum, path, body, status):
-    node = quorum.nodes[0]
+def test_malformed_requests_are_refused(control_plane, path, body, status):
+    node = control_plane.nodes[0]
     with socket.create_connection(("127.0.0.1", node.port), DEADLINE) as connection:
         connection.sendall(b"POST %s HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
                            % (path.encode(), len(body), body))
@@ -304,8 +304,8 @@ def test_malformed_requests_are_refused(quorum, path, body, status):
 
 
 @pytest.mark.slow
-def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
-    node = quorum.nodes[0]
+def test_unknown_clients_on_the_peer_port_do_no_harm(control_plane):
+    node = control_plane.nodes[0]
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
                  struct.pack("<II", 1 << 20, 0),  # a valid frame length, but too long for the first frame
                  struct.pack("<II", 4, 0) + b"abcd"):
@@ -341,8 +341,8 @@ def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
             in observed[0]), observed
 
 
-def test_health_version_and_metrics_endpoints(quorum):
-    node = quorum.nodes[1]
+def test_health_version_and_metrics_endpoints(control_plane):
+    node = control_plane.nodes[1]
     # A new node knows its leader before it has caught up.
     wait_until(lambda: node.get("/ready")[0] == 200, DEADLINE, "readiness")
     assert node.get("/health") == (200, b'{"health":"true"}')
@@ -358,12 +358,12 @@ def test_health_version_and_metrics_endpoints(quorum):
 # ---- failures ----------------------------------------------------------------------------------------------
 
 @pytest.mark.slow
-def test_a_killed_leader_is_replaced_and_comes_back(quorum):
-    leader = quorum.leader()
-    others = quorum.followers()
+def test_a_killed_leader_is_replaced_and_comes_back(control_plane):
+    leader = control_plane.leader()
+    others = control_plane.followers()
     leader.put("before", "kept")
     leader.kill()
-    new = quorum.leader(among=others)
+    new = control_plane.leader(among=others)
     assert new is not leader
     for node in others:
         node.put(f"meanwhile/{node.node_name}", "x")
@@ -376,14 +376,14 @@ def test_a_killed_leader_is_replaced_and_comes_back(quorum):
 
 
 @pytest.mark.slow
-def test_a_frozen_leader_serves_no_stale_read_after_it_resumes(quorum):
-    leader = quorum.leader()
-    others = quorum.followers()
+def test_a_frozen_leader_serves_no_stale_read_after_it_resumes(control_plane):
+    leader = control_plane.leader()
+    others = control_plane.followers()
     leader.put("paused", "old")
     lease = leader.call("/lease/grant", {"TTL": "2"})["ID"]
     leader.pause()
     try:
-        quorum.leader(among=others)
+        control_plane.leader(among=others)
         others[0].put("paused", "new")
         wait_until(lambda: others[0].call("/lease/timetolive", {"ID": lease}).get("TTL") == "-1", DEADLINE,
                    "the lease to expire")
@@ -405,10 +405,10 @@ def test_a_frozen_leader_serves_no_stale_read_after_it_resumes(quorum):
 
 
 @pytest.mark.slow
-def test_without_a_majority_no_write_is_acknowledged(quorum):
-    leader = quorum.leader()
+def test_without_a_majority_no_write_is_acknowledged(control_plane):
+    leader = control_plane.leader()
     leader.put("before", "x")
-    others = quorum.followers()
+    others = control_plane.followers()
     for node in others:
         node.pause()
     try:
@@ -422,37 +422,37 @@ def test_without_a_majority_no_write_is_acknowledged(quorum):
     finally:
         for node in others:
             node.resume()
-    quorum.leader()
-    quorum.nodes[0].put("alone", "y")
-    assert quorum.nodes[1].range("alone") == {"alone": "y"}
-    assert len(quorum.nodes[1].call("/cluster/member/list", {"linearizable": True})["members"]) == 3
+    control_plane.leader()
+    control_plane.nodes[0].put("alone", "y")
+    assert control_plane.nodes[1].range("alone") == {"alone": "y"}
+    assert len(control_plane.nodes[1].call("/cluster/member/list", {"linearizable": True})["members"]) == 3
 
 
 @pytest.mark.slow
 def test_all_killed_at_once_lose_nothing_that_was_acknowledged():
-    quorum = Quorum(snapshot_entries=200).start()
+    control_plane = ControlPlane(snapshot_entries=200).start()
     try:
         for i in range(300):
-            quorum.nodes[i % 3].put(f"k/{i % 50}", str(i))
-        expected = quorum.nodes[0].range("k/", range_end=text("k0"))
-        for node in quorum.nodes:
+            control_plane.nodes[i % 3].put(f"k/{i % 50}", str(i))
+        expected = control_plane.nodes[0].range("k/", range_end=text("k0"))
+        for node in control_plane.nodes:
             node.kill()
-        for node in quorum.nodes:
+        for node in control_plane.nodes:
             node.start()
-        quorum.leader()
-        for node in quorum.nodes:
+        control_plane.leader()
+        for node in control_plane.nodes:
             assert node.range("k/", range_end=text("k0")) == expected
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 @pytest.mark.slow
 def test_a_node_that_missed_a_snapshot_is_sent_it():
-    quorum = Quorum(snapshot_entries=100).start()
+    control_plane = ControlPlane(snapshot_entries=100).start()
     try:
-        behind = quorum.followers()[0]
+        behind = control_plane.followers()[0]
         behind.kill()
-        others = quorum.alive()
+        others = control_plane.alive()
         for i in range(400):
             others[0].put("many", "z" * 20_000 + str(i))
         behind.start()
@@ -467,7 +467,7 @@ def test_a_node_that_missed_a_snapshot_is_sent_it():
         wait_until(lambda: behind.range("many", serializable=True).get("many", "").endswith("399"), DEADLINE,
                    "it to have it after a restart")
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 # ---- what a node refuses to start with ---------------------------------------------------------------------
@@ -482,19 +482,19 @@ def refusal(node):
 
 @pytest.mark.slow
 def test_a_foreign_data_directory_is_refused():
-    quorum = Quorum().start()
-    untrusted = Quorum(1)
+    control_plane = ControlPlane().start()
+    untrusted = ControlPlane(1)
     try:
-        quorum.nodes[0].put("x", "y")
-        first = quorum.nodes[0]
+        control_plane.nodes[0].put("x", "y")
+        first = control_plane.nodes[0]
         assert "is in use by process" in refusal(ControlNode(
-            "core-0", free_port(), free_port(), quorum.peers, data=str(first.data)))
-        for node in quorum.nodes:
+            "core-0", free_port(), free_port(), control_plane.peers, data=str(first.data)))
+        for node in control_plane.nodes:
             node.stop_keeping_data()
 
         def copy(**settings):
             return refusal(ControlNode(settings.pop("name", "core-0"), free_port(), free_port(),
-                                       settings.pop("peers", quorum.peers), data=str(copied_data(first)),
+                                       settings.pop("peers", control_plane.peers), data=str(copied_data(first)),
                                        **settings))
 
         assert "holds the data of node core-0" in copy(name="core-1")
@@ -506,15 +506,15 @@ def test_a_foreign_data_directory_is_refused():
         content = bytearray(segment.read_bytes())
         content[120] ^= 0xff
         segment.write_bytes(content)
-        observed = refusal(ControlNode("core-0", free_port(), free_port(), quorum.peers, data=str(damaged)))
+        observed = refusal(ControlNode("core-0", free_port(), free_port(), control_plane.peers, data=str(damaged)))
         assert segment.name in observed and "offset" in observed
 
-        for node in quorum.nodes:
+        for node in control_plane.nodes:
             node.start()
-        quorum.leader()
-        assert quorum.nodes[2].range("x") == {"x": "y"}
+        control_plane.leader()
+        assert control_plane.nodes[2].range("x") == {"x": "y"}
     finally:
-        quorum.stop()
+        control_plane.stop()
         untrusted.stop()
 
 
@@ -608,9 +608,9 @@ def test_full_store_reports_its_limit_and_recovers_as_advised():
 def test_history_does_not_fill_the_store():
     """Writes five times max_store to one key. The oldest revisions are compacted, and the newest can still be
     read and watched."""
-    quorum = Quorum(max_store="1MiB").start()
+    control_plane = ControlPlane(max_store="1MiB").start()
     try:
-        node = quorum.followers()[0]
+        node = control_plane.followers()[0]
         revisions = [int(node.put("k", f"{i:05}" * 2000)["header"]["revision"]) for i in range(500)]
         assert refused(node.range, "k", revision=str(revisions[0]))[0] == 400
         recent = revisions[-5]
@@ -619,39 +619,39 @@ def test_history_does_not_fill_the_store():
                          {"create_request": {"key": text("k"), "start_revision": str(recent)}}) as stream:
             assert [event["kv"]["mod_revision"]
                     for event in stream.events(5)] == [str(each) for each in revisions[-5:]]
-        for each in quorum.nodes:
+        for each in control_plane.nodes:
             assert 0 < each.metric("outrider_control_history_bytes") < 1 << 20
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 @pytest.mark.slow
 def test_history_is_kept_for_its_time_and_no_longer():
-    quorum = Quorum(history="2s").start()
+    control_plane = ControlPlane(history="2s").start()
     try:
         begun = clock.now()
-        first = quorum.nodes[0].put("k", "1")["header"]["revision"]
-        quorum.nodes[0].put("k", "2")
+        first = control_plane.nodes[0].put("k", "1")["header"]["revision"]
+        control_plane.nodes[0].put("k", "2")
         while (read := clock.now()) - begun < 10:
             try:
-                assert quorum.nodes[0].range("k", revision=first) == {"k": "1"}
+                assert control_plane.nodes[0].range("k", revision=first) == {"k": "1"}
             except Refused as refusal:
                 assert refusal.response["error"] == "etcdserver: mvcc: required revision has been compacted"
                 break
             clock.sleep(0.05)  # polling interval; the loop is bounded
         assert 2 <= read - begun < 10
-        for node in quorum.nodes:
+        for node in control_plane.nodes:
             assert node.range("k") == {"k": "2"}
             wait_until(lambda node=node: node.metric("outrider_control_compacted_revision") == int(first) + 1,
                        DEADLINE, "the compaction")
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def test_single_node_forms_a_cluster():
-    quorum = Quorum(1).start()
+    control_plane = ControlPlane(1).start()
     try:
-        node = quorum.nodes[0]
+        node = control_plane.nodes[0]
         node.put("alone", "1")
         node.stop_keeping_data()
         node.start()
@@ -659,24 +659,24 @@ def test_single_node_forms_a_cluster():
         assert node.range("alone") == {"alone": "1"}
         assert node.status()["raftTerm"] != "1"
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
-def test_a_graceful_stop_hands_the_leadership_over(quorum):
-    leader = quorum.leader()
+def test_a_graceful_stop_hands_the_leadership_over(control_plane):
+    leader = control_plane.leader()
     leader.signal(signal.SIGTERM)
     begun = clock.now()
     assert leader.wait() == 0
     leader._forget()
     leader.wait_for_log("handing over leadership to")
     assert clock.now() - begun < 30
-    quorum.nodes[0].start() if leader is quorum.nodes[0] else leader.start()
-    quorum.leader()
+    control_plane.nodes[0].start() if leader is control_plane.nodes[0] else leader.start()
+    control_plane.leader()
 
 
-def test_incoming_requests_share_one_memory_limit(quorum):
+def test_incoming_requests_share_one_memory_limit(control_plane):
     """Many clients begin large requests and never finish them."""
-    node = quorum.nodes[0]
+    node = control_plane.nodes[0]
     head = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1500000\r\n\r\n"
     held = []
     try:
@@ -695,11 +695,11 @@ def test_incoming_requests_share_one_memory_limit(quorum):
     assert node.range("k") == {"k": "v"}
 
 
-def test_the_metrics_of_a_node_are_those_of_the_documentation(quorum):
+def test_the_metrics_of_a_node_are_those_of_the_documentation(control_plane):
     """The table in docs/reference/metrics.md lists exactly the metrics that a node exports."""
     document = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
     section = re.search(r"^## Control-plane nodes$(.*?)(^## |\Z)", document, re.M | re.S)[1]
     observed = dict(re.findall(r"^\| `(outrider_\w+)` \| (\w+) \|", section, re.M))
     shown = dict(re.findall(r"^# TYPE (outrider_control_\w+) (\w+)$",
-                            quorum.nodes[0].get("/metrics")[1].decode(), re.M))
+                            control_plane.nodes[0].get("/metrics")[1].decode(), re.M))
     assert shown and observed == shown

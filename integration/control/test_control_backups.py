@@ -1,4 +1,4 @@
-"""Backups and restores of a control plane under failures. test_quorum_recipes.py follows the guides' own
+"""Backups and restores of a control plane under failures. test_control_plane_guides.py follows the guides' own
 text."""
 import contextlib
 import json
@@ -10,22 +10,22 @@ import tempfile
 import pytest
 
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum, ctl_at, proposed_revision, refused, text
-from harness.control.quorum_torture import RelayedQuorum
+from harness.control.control_plane import ControlPlane, ctl_at, proposed_revision, refused, text
+from harness.control.control_torture import RelayedControlPlane
 from harness.sidecar import run, run_unprivileged, wait_until
 
 
 @pytest.fixture
 def node():
-    quorum = Quorum(1, snapshot_entries=100).start()
-    quorum.nodes[0].put("k", "saved")
-    yield quorum.nodes[0]
-    quorum.stop()
+    control_plane = ControlPlane(1, snapshot_entries=100).start()
+    control_plane.nodes[0].put("k", "saved")
+    yield control_plane.nodes[0]
+    control_plane.stop()
 
 
 @pytest.fixture
-def quorum():
-    started = RelayedQuorum(election_timeout="500ms").start()
+def control_plane():
+    started = RelayedControlPlane(election_timeout="500ms").start()
     started.nodes[0].put("k", "saved")
     assert all(node.range("k") for node in started.nodes)
     yield started
@@ -52,18 +52,18 @@ def contents(directory):
 
 
 @pytest.mark.slow
-def test_partitioned_node_ends_watches_and_gives_only_a_stale_backup(quorum, file):
-    cut = quorum.leader()
-    others = [node for node in quorum.nodes if node is not cut]
+def test_partitioned_node_ends_watches_and_gives_only_a_stale_backup(control_plane, file):
+    cut = control_plane.leader()
+    others = [node for node in control_plane.nodes if node is not cut]
     with contextlib.closing(cut.connect(DEADLINE)) as connection:
         connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": text("k")}}),
                            {"grpc-metadata-hasleader": "true"})
         watch = connection.getresponse()
-        quorum.relay.isolate(cut.node_name)
+        control_plane.relay.isolate(cut.node_name)
         alone = save([cut], file)
         assert b"etcdserver: no leader" in watch.read().splitlines()[-1]
     assert alone.returncode == 1 and "--stale" in alone.stderr and not list(file.parent.iterdir())
-    quorum.leader(among=others).put("later", "x")
+    control_plane.leader(among=others).put("later", "x")
     current, stale = save([cut, *others], file), save([cut], file, "--stale")
     assert (keys_of(current), current.stderr) == (2, "")
     assert keys_of(stale) == 1 and "may be stale" in stale.stderr
@@ -141,18 +141,18 @@ def test_the_proposed_revision_is_above_a_backup_that_is_ahead_of_the_clock(node
 
 
 @pytest.mark.slow
-def test_a_node_of_an_earlier_restore_stops_no_restored_node(quorum, file):
-    *good, old = quorum.nodes
+def test_a_node_of_an_earlier_restore_stops_no_restored_node(control_plane, file):
+    *good, old = control_plane.nodes
     save(good, file)
-    for nodes, revision in (quorum.nodes, 1000), (good, 2000):
+    for nodes, revision in (control_plane.nodes, 1000), (good, 2000):
         for node in nodes:
             node.restore(file, revision)
         for node in nodes:
             node.start()
             if nodes is good:
                 node.wait_for_log(f"rejected this node: node {node.node_name} belongs to a different cluster")
-        quorum.leader(among=nodes).put(f"k{revision}", "x")
+        control_plane.leader(among=nodes).put(f"k{revision}", "x")
     old.restore(file, 2000)
     old.start()
     wait_until(lambda: old.get("/ready")[0] == 200, DEADLINE, "the third node")
-    assert all(set(node.range("k", range_end=text("l"))) == {"k", "k2000"} for node in quorum.nodes)
+    assert all(set(node.range("k", range_end=text("l"))) == {"k", "k2000"} for node in control_plane.nodes)

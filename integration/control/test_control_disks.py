@@ -6,15 +6,15 @@ import shutil
 import pytest
 
 from harness import free_port
-from harness.control.quorum import ControlNode, Quorum
+from harness.control.control_plane import ControlNode, ControlPlane
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 
 @pytest.fixture
-def quorum():
-    founded = Quorum()
+def control_plane():
+    founded = ControlPlane()
     try:
         yield founded
     finally:
@@ -62,17 +62,17 @@ def caught_up(node, through):
 
 
 @pytest.mark.parametrize("peers", ["went on", "were restarted"])
-def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
+def test_a_wiped_initial_member_cannot_rejoin(control_plane, peers):
     """A wiped member could vote twice in one term, and has lost the entries that it acknowledged."""
-    quorum.start()
-    quorum.nodes[0].put("kept", "1")
-    lost = quorum.followers()[0]
+    control_plane.start()
+    control_plane.nodes[0].put("kept", "1")
+    lost = control_plane.followers()[0]
     identity = identities(lost)[lost.node_name]
-    others = [node for node in quorum.nodes if node is not lost]
+    others = [node for node in control_plane.nodes if node is not lost]
     if peers == "were restarted":
         for node in others:
             restart(node)
-        quorum.leader()
+        control_plane.leader()
     empty(lost)
     for _ in range(2):  # a second start is refused too
         said = refused(lost)
@@ -80,9 +80,9 @@ def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
                 and f"rejected this node: node {lost.node_name} has a new log" in said)
         assert "remove the member and add it again with an empty" in said
         assert "this node is" not in said  # it never became a candidate or a follower
-    quorum.nodes.remove(lost)
+    control_plane.nodes.remove(lost)
     assert any(f"node {lost.node_name} has a new log" in node.log(None) for node in others)
-    leader = quorum.leader()
+    leader = control_plane.leader()
     leader.put("without it", "2")
     assert all(node.range("kept") == {"kept": "1"} for node in others)
 
@@ -92,28 +92,28 @@ def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
     node = ControlNode("core-9", free_port(), peer, {**known, "core-9": f"127.0.0.1:{peer}"}, join=True)
     leader.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{peer}"]})
     node.start()
-    quorum.nodes.append(node)
+    control_plane.nodes.append(node)
     wait_until(lambda: "core-9" in voters(leader), 30, "it to vote")
     others[0].kill()  # the majority now depends on the new node
-    quorum.leader().put("with the new one", "3")
+    control_plane.leader().put("with the new one", "3")
     assert node.range("kept") == {"kept": "1"}
     shutil.rmtree(lost.directory)
 
 
-def test_wiped_nodes_of_a_restored_cluster_do_not_form_a_second_cluster(quorum, tmp_path):
+def test_wiped_nodes_of_a_restored_cluster_do_not_form_a_second_cluster(control_plane, tmp_path):
     """A restored cluster takes its ID from the backup. With only their config files, the wiped nodes would
     bootstrap a different cluster and form its majority."""
-    quorum.start()
-    quorum.nodes[0].put("kept", "1")
+    control_plane.start()
+    control_plane.nodes[0].put("kept", "1")
     file = tmp_path / "backup.snap"
-    run("ctl", "--endpoints", f"127.0.0.1:{quorum.leader().port}", "snapshot", "save", file)
-    for node in quorum.nodes:
+    run("ctl", "--endpoints", f"127.0.0.1:{control_plane.leader().port}", "snapshot", "save", file)
+    for node in control_plane.nodes:
         empty(node)
         node.data.rmdir()
         run("ctl", "snapshot", "restore", file, "--config", node.config, "--revision", "1000")
-    quorum.start()
-    quorum.leader().put("restored", "2")
-    lost = quorum.followers()
+    control_plane.start()
+    control_plane.leader().put("restored", "2")
+    lost = control_plane.followers()
     for node in lost:
         empty(node)
     for node in lost:
@@ -122,23 +122,23 @@ def test_wiped_nodes_of_a_restored_cluster_do_not_form_a_second_cluster(quorum, 
         assert ("belongs to a different cluster" in said
                 and f"remove the member, delete {node.data}, and add the member again" in said)
         assert "the leader is" not in said
-        quorum.nodes.remove(node)
+        control_plane.nodes.remove(node)
         shutil.rmtree(node.directory)
-    assert quorum.nodes[0].range("kept", serializable=True) == {"kept": "1"}
+    assert control_plane.nodes[0].range("kept", serializable=True) == {"kept": "1"}
 
 
 @pytest.mark.parametrize("before", ["it was removed", "it was added again"])
-def test_initial_member_can_be_replaced_with_the_same_name_and_address(quorum, before):
+def test_initial_member_can_be_replaced_with_the_same_name_and_address(control_plane, before):
     """This is how a pod is replaced, because it keeps its name and address. The new node starts with `join =
     true` too early, before the step that `before` names."""
-    quorum.start()
-    quorum.nodes[0].put("kept", "1")
-    lost = quorum.followers()[0]
-    others = [node for node in quorum.nodes if node is not lost]
+    control_plane.start()
+    control_plane.nodes[0].put("kept", "1")
+    lost = control_plane.followers()[0]
+    others = [node for node in control_plane.nodes if node is not lost]
     identity = identities(lost)[lost.node_name]
     empty(lost)
     lost.settings["join"] = True
-    through = quorum.leader(among=others)
+    through = control_plane.leader(among=others)
 
     def start(until):
         seen = len(lost.log(None))
@@ -154,60 +154,60 @@ def test_initial_member_can_be_replaced_with_the_same_name_and_address(quorum, b
     wait_until(lambda: lost.node_name in voters(through), 30, "it to vote")
     assert identities(through)[lost.node_name] != identity
     others[0].kill()  # the majority now depends on the new node
-    quorum.leader().put("with the new one", "2")
+    control_plane.leader().put("with the new one", "2")
     assert lost.range("kept") == {"kept": "1"}
     restart(lost)  # `join` no longer has any effect
     others[0].start()
-    caught_up(lost, quorum.leader())
+    caught_up(lost, control_plane.leader())
 
 
-def test_initial_member_that_starts_late_is_accepted(quorum):
-    late, *early = reversed(quorum.nodes)
+def test_initial_member_that_starts_late_is_accepted(control_plane):
+    late, *early = reversed(control_plane.nodes)
     for node in early:
         node.start()
-    quorum.leader(among=early).put("early", "1")
+    control_plane.leader(among=early).put("early", "1")
     for node in early:  # after a restart, they must still know that they never met the late node
         restart(node)
-    quorum.leader(among=early)
+    control_plane.leader(among=early)
     late.start()
-    caught_up(late, quorum.leader())
+    caught_up(late, control_plane.leader())
     early[0].kill()
     assert late.range("early") == {"early": "1"}
     restart(late)
-    quorum.leader().put("with it", "2")
+    control_plane.leader().put("with it", "2")
 
 
-def test_a_wiped_initial_member_elects_no_leader_with_one_that_never_met_it(quorum):
+def test_a_wiped_initial_member_elects_no_leader_with_one_that_never_met_it(control_plane):
     """Together, those two would form a majority that is missing a write that the cluster has acknowledged."""
-    first, lost, late = quorum.nodes
+    first, lost, late = control_plane.nodes
     first.start()
     lost.start()
-    quorum.leader(among=[first, lost]).put("kept", "1")
+    control_plane.leader(among=[first, lost]).put("kept", "1")
     empty(lost)
     late.start()
     assert "has a new log" in refused(lost)
-    quorum.nodes.remove(lost)
+    control_plane.nodes.remove(lost)
     assert late.range("kept") == {"kept": "1"}
-    assert quorum.leader().range("kept") == {"kept": "1"}
+    assert control_plane.leader().range("kept") == {"kept": "1"}
     shutil.rmtree(lost.directory)
 
 
-def test_a_disk_may_move_to_another_directory(quorum):
+def test_a_disk_may_move_to_another_directory(control_plane):
     """A copy counts as the same log, because it contains everything that the node acknowledged."""
-    quorum.start()
-    moved = quorum.followers()[0]
+    control_plane.start()
+    moved = control_plane.followers()[0]
     moved.stop_keeping_data()
     elsewhere = moved.directory / "elsewhere"
     shutil.copytree(moved.data, elsewhere)
     shutil.rmtree(moved.data)
     moved.settings["data"] = str(elsewhere)
     moved.start()
-    caught_up(moved, quorum.leader())
+    caught_up(moved, control_plane.leader())
 
 
-def test_partly_wiped_data_directory_is_refused_before_any_message_is_sent(quorum):
-    quorum.start()
-    lost = quorum.followers()[0]
+def test_partly_wiped_data_directory_is_refused_before_any_message_is_sent(control_plane):
+    control_plane.start()
+    lost = control_plane.followers()[0]
     wait_until(lambda: (lost.data / "peers").exists(), 30, "the others to be remembered")
     lost.kill()
     shutil.rmtree(lost.data / "wal")
@@ -217,23 +217,23 @@ def test_partly_wiped_data_directory_is_refused_before_any_message_is_sent(quoru
     assert sorted(os.listdir(lost.data / "wal")) != []
 
 
-def test_a_wiped_learner_cannot_rejoin(quorum):
+def test_a_wiped_learner_cannot_rejoin(control_plane):
     """Otherwise, entries that it acknowledged and then lost would count once it is promoted."""
-    quorum.start()
-    through = quorum.leader()
+    control_plane.start()
+    through = control_plane.leader()
     peer = free_port()
-    peers = {**quorum.peers, "core-9": f"127.0.0.1:{peer}"}
+    peers = {**control_plane.peers, "core-9": f"127.0.0.1:{peer}"}
     node = ControlNode("core-9", free_port(), peer, peers, join=True)
     through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{peer}"], "isLearner": True})
     node.start()
-    quorum.nodes.append(node)
+    control_plane.nodes.append(node)
     caught_up(node, through)
     identity = identities(through)["core-9"]
     empty(node)
     node.ready = lambda: "already had data" in node.log(None)
     node.start()
     del node.ready
-    wait_until(lambda: any("already had data" in one.log(None) for one in quorum.nodes), 30,
+    wait_until(lambda: any("already had data" in one.log(None) for one in control_plane.nodes), 30,
                "a member to say why")
     through.call("/cluster/member/remove", {"ID": identity})
     through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{peer}"], "isLearner": True})

@@ -1,7 +1,7 @@
 """A node rejects data files in a format that this version cannot read, and leaves them untouched."""
 import pytest
 
-from harness.control.quorum import Quorum
+from harness.control.control_plane import ControlPlane
 from harness.sidecar import run, wait_until
 
 FORMAT_OFFSET = 8  # its offset in a segment, a snapshot and a backup
@@ -20,9 +20,9 @@ def contents(directory):
 
 @pytest.fixture
 def node():
-    quorum = Quorum(count=1, snapshot_entries=100).start()
-    yield quorum.leader()
-    quorum.stop(check=False)
+    control_plane = ControlPlane(count=1, snapshot_entries=100).start()
+    yield control_plane.leader()
+    control_plane.stop(check=False)
 
 
 @pytest.mark.parametrize("files, advice", [("wal/*.wal", "Start the version of Outrider that wrote"),

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum, raw, text
+from harness.control.control_plane import ControlPlane, raw, text
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
@@ -28,30 +28,30 @@ def fill(node, rounds, keys=KEYS):
 
 
 @pytest.fixture
-def quorum():
-    quorum = Quorum().start()
-    yield quorum
-    quorum.stop()
+def control_plane():
+    control_plane = ControlPlane().start()
+    yield control_plane
+    control_plane.stop()
 
 
-def test_all_of_a_history_that_fits_can_be_read(quorum):
-    leader = quorum.leader()
+def test_all_of_a_history_that_fits_can_be_read(control_plane):
+    leader = control_plane.leader()
     revisions = fill(leader, 20)
     with leader.stream("/watch",
                        {"create_request": {"key": text("h/00500"), "start_revision": "1"}}) as stream:
         values = [raw(event["kv"]["value"]).decode() for event in stream.events(20)]
     assert values == [f"{VALUE}{turn}" for turn in range(20)]
-    old = quorum.followers()[0].range("h/", range_end=text("h0"), revision=str(revisions[99]))
+    old = control_plane.followers()[0].range("h/", range_end=text("h0"), revision=str(revisions[99]))
     assert old == {f"h/{i:05}": f"{VALUE}9" for i in range(KEYS)}
 
 
-def test_history_takes_at_most_64_mib_of_memory(quorum):
+def test_history_takes_at_most_64_mib_of_memory(control_plane):
     """Writes three times that much within the hour for which history is kept. The store is large enough for
     all of it."""
-    leader = quorum.leader()
+    leader = control_plane.leader()
     large = "v" * (1 << 20)
     revisions = [int(leader.put("large", f"{large}{turn}")["header"]["revision"]) for turn in range(200)]
-    for node in quorum.nodes:
+    for node in control_plane.nodes:
         wait_until(lambda node=node: node.metric("outrider_control_revision") == revisions[-1], DEADLINE,
                    "all of it")
         wait_until(lambda node=node: node.metric("outrider_control_history_bytes") <= 64 << 20, DEADLINE,
@@ -59,14 +59,14 @@ def test_history_takes_at_most_64_mib_of_memory(quorum):
     assert leader.range("large", revision=str(revisions[-20])) == {"large": f"{large}180"}
 
 
-def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
-    leader = quorum.leader()
+def test_hashes_backups_and_writes_beside_a_large_compaction(control_plane, tmp_path):
+    leader = control_plane.leader()
     last = fill(leader, 30)[-1]  # three times as much as is garbage-collected at once
     full = leader.metric("outrider_control_store_bytes")
     leader.call("/kv/compaction", {"revision": str(last)})
     file = tmp_path / "beside.snap"
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        hashes = [pool.submit(node.call, "/maintenance/hash") for node in quorum.nodes for _ in range(3)]
+        hashes = [pool.submit(node.call, "/maintenance/hash") for node in control_plane.nodes for _ in range(3)]
         saved = pool.submit(run, "ctl", "--endpoints", f"127.0.0.1:{leader.port}", "--json", "snapshot",
                             "save", file)
         for i in range(50):
@@ -77,12 +77,12 @@ def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
     revision = int(leader.put("last", "1")["header"]["revision"])
 
     def agreed():
-        found = [node.call("/maintenance/hash") for node in quorum.nodes]
+        found = [node.call("/maintenance/hash") for node in control_plane.nodes]
         return {(each["header"]["revision"], each["hash"])
                 for each in found if each["header"]["revision"] == str(revision)}
 
     wait_until(lambda: len(agreed()) == 1, DEADLINE, "one hash")
-    for node in quorum.nodes:
+    for node in control_plane.nodes:
         wait_until(lambda: node.metric("outrider_control_store_bytes") < full / 20, DEADLINE,
                    "what was compacted to be gone")
         assert node.range("h/00000", serializable=True) == {"h/00000": VALUE + "29"}

@@ -13,7 +13,7 @@ import pytest
 from etcd3 import etcdrpc
 
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum, Refused, raw, text
+from harness.control.control_plane import ControlPlane, Refused, raw, text
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
@@ -71,15 +71,15 @@ def is_complete(response):
 
 
 @pytest.fixture(scope="module")
-def quorum():
-    quorum = Quorum().start()
-    fill(quorum.leader(), range(COUNT))
-    yield quorum
-    quorum.stop()
+def control_plane():
+    control_plane = ControlPlane().start()
+    fill(control_plane.leader(), range(COUNT))
+    yield control_plane
+    control_plane.stop()
 
 
-def test_grpc_clients_read_100_mb_at_once_and_the_leader_stays(quorum):
-    leader = quorum.leader()
+def test_grpc_clients_read_100_mb_at_once_and_the_leader_stays(control_plane):
+    leader = control_plane.leader()
     term = leader.status()["raftTerm"]
 
     def read(_):
@@ -93,8 +93,8 @@ def test_grpc_clients_read_100_mb_at_once_and_the_leader_stays(quorum):
     assert leader.status()["raftTerm"] == term
 
 
-def test_clients_that_do_not_read_their_ranges_cost_little_memory(quorum):
-    node = quorum.leader()
+def test_clients_that_do_not_read_their_ranges_cost_little_memory(control_plane):
+    node = control_plane.leader()
     before = resident_bytes(node)
     with contextlib.ExitStack() as stack:
         for _ in range(10):
@@ -103,8 +103,8 @@ def test_clients_that_do_not_read_their_ranges_cost_little_memory(quorum):
         assert resident_bytes(node) - before < COUNT * SIZE
 
 
-def test_pipelined_ranges_are_complete_after_the_client_has_finished_sending(quorum):
-    node = quorum.leader()
+def test_pipelined_ranges_are_complete_after_the_client_has_finished_sending(control_plane):
+    node = control_plane.leader()
     body = json.dumps({**EVERYTHING, "limit": 3}).encode()
     request = b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
     with socket.create_connection((node.host, node.port),
@@ -119,10 +119,10 @@ def test_pipelined_ranges_are_complete_after_the_client_has_finished_sending(quo
         assert [raw(kv["value"]) for kv in found["kvs"]] == [value(number) for number in range(3)]
 
 
-def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
+def test_a_burst_of_large_writes_waits_instead_of_failing(control_plane):
     """Together, the writes exceed both the capacity of the link to the leader and the leader's limit on
     uncommitted bytes."""
-    node = quorum.followers()[0]
+    node = control_plane.followers()[0]
     body = json.dumps({"key": text("burst"), "value": text("x" * SIZE)}).encode()
     request = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
     with contextlib.ExitStack() as stack:
@@ -138,8 +138,8 @@ def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
     assert "is not reading" not in node.log(100_000)
 
 
-def test_a_range_keeps_its_revision_while_its_keys_are_deleted_and_compacted(quorum):
-    node = quorum.followers()[0]
+def test_a_range_keeps_its_revision_while_its_keys_are_deleted_and_compacted(control_plane):
+    node = control_plane.followers()[0]
     with begun_range(node) as response:
         delete_and_compact(node)
         wait_until(lambda: node.metric("outrider_control_store_bytes") < 2 * SIZE, DEADLINE, "the collection")
@@ -148,8 +148,8 @@ def test_a_range_keeps_its_revision_while_its_keys_are_deleted_and_compacted(quo
     assert all(raw(found["kvs"][number]["value"]) == value(number) for number in range(COUNT))
 
 
-def test_ranges_that_keep_too_much_compacted_data_are_cut_off(quorum):
-    node = quorum.leader()
+def test_ranges_that_keep_too_much_compacted_data_are_cut_off(control_plane):
+    node = control_plane.leader()
     fill(node, range(COUNT))
     calls = itertools.count()
 

@@ -12,7 +12,7 @@ import pytest
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.control.quorum import ControlNode, Quorum, Refused, raw, text
+from harness.control.control_plane import ControlNode, ControlPlane, Refused, raw, text
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
@@ -21,8 +21,8 @@ RESTORED = 1_000_000_000  # the revision at which a restored cluster starts
 
 
 @pytest.fixture
-def quorum():
-    started = Quorum().start()
+def control_plane():
+    started = ControlPlane().start()
     try:
         yield started
     finally:
@@ -41,9 +41,9 @@ def members(node):
             for member in node.call("/cluster/member/list")["members"]}
 
 
-def newcomer(quorum, name="core-9", peer=None):
+def newcomer(control_plane, name="core-9", peer=None):
     api, peer = free_port(), peer or free_port()
-    peers = {node.node_name: f"127.0.0.1:{node.peer_port}" for node in quorum.alive()}
+    peers = {node.node_name: f"127.0.0.1:{node.peer_port}" for node in control_plane.alive()}
     return ControlNode(name, api, peer, {**peers, name: f"127.0.0.1:{peer}"}, join=True)
 
 
@@ -51,11 +51,11 @@ def applied(node):
     return node.metric("outrider_control_applied_index")
 
 
-def join(quorum, node, through, learner=False):
+def join(control_plane, node, through, learner=False):
     through.call("/cluster/member/add",
                  {"peerURLs": [f"http://127.0.0.1:{node.peer_port}"], "isLearner": learner})
     node.start()
-    quorum.nodes.append(node)
+    control_plane.nodes.append(node)
 
 
 def move(node, through):
@@ -78,8 +78,8 @@ class Writer:
     """Writes numbered values through each running node in turn until it is stopped, and records the
     acknowledged writes."""
 
-    def __init__(self, quorum):
-        self.quorum = quorum
+    def __init__(self, control_plane):
+        self.control_plane = control_plane
         self.acknowledged = []
         self.longest = 0.0
         self.stopped = threading.Event()
@@ -90,7 +90,7 @@ class Writer:
         for number in range(10**9):
             if self.stopped.is_set():
                 return
-            nodes = list(self.quorum.nodes)
+            nodes = list(self.control_plane.nodes)
             try:
                 nodes[number % len(nodes)].put(f"written/{number}", str(number))
             except (OSError, Refused):
@@ -118,12 +118,12 @@ class Writer:
         wait_until(lambda: len(self.acknowledged) >= goal, DEADLINE, "more writes")
 
 
-def test_a_learner_is_added_promoted_and_removed(quorum):
-    through = quorum.followers()[0]
+def test_a_learner_is_added_promoted_and_removed(control_plane):
+    through = control_plane.followers()[0]
     through.put("before", "1")
-    node = newcomer(quorum)
-    join(quorum, node, through, learner=True)
-    leader = quorum.leader()
+    node = newcomer(control_plane)
+    join(control_plane, node, through, learner=True)
+    leader = control_plane.leader()
     caught_up(node, leader)
     # learned from the node's connection
     wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")
@@ -143,72 +143,72 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     node.put("written by the new one", "2")
     node.stop_keeping_data()
     node.start()  # it now starts from its own data, regardless of `join`
-    caught_up(node, quorum.leader())
+    caught_up(node, control_plane.leader())
     through.call("/cluster/member/remove", {"ID": identity})
     wait_until(lambda: not node.alive(), DEADLINE, "the removed node to end")
     assert node.wait() == 3
     node.wait_for_log("was removed from the cluster")
     assert "core-9" not in members(through)
-    quorum.nodes.remove(node)
+    control_plane.nodes.remove(node)
     with pytest.raises(Refused) as unknown:
         through.call("/cluster/member/remove", {"ID": identity})
     assert (unknown.value.status, unknown.value.response["error"]) == (404, "etcdserver: member not found")
 
 
-def test_a_dead_node_is_replaced_while_clients_write(quorum):
-    dead = quorum.followers()[0]
-    identity = members(quorum.leader())[dead.node_name]["ID"]
-    with Writer(quorum) as writer:
+def test_a_dead_node_is_replaced_while_clients_write(control_plane):
+    dead = control_plane.followers()[0]
+    identity = members(control_plane.leader())[dead.node_name]["ID"]
+    with Writer(control_plane) as writer:
         writer.wait_for_more()
         dead.kill()
-        quorum.nodes.remove(dead)
-        through = quorum.followers()[0]
+        control_plane.nodes.remove(dead)
+        through = control_plane.followers()[0]
         # Removing this member would leave too few running members for a majority.
         with pytest.raises(Refused) as unsafe:
             through.call("/cluster/member/remove", {"ID": members(through)[through.node_name]["ID"]})
         assert "not enough started members" in unsafe.value.response["error"]
         through.call("/cluster/member/remove", {"ID": identity})
-        node = newcomer(quorum)
-        join(quorum, node, through)
+        node = newcomer(control_plane)
+        join(control_plane, node, through)
         wait_until(lambda: "core-9" in members(through) and not members(through)["core-9"].get("isLearner"),
                    DEADLINE, "it to vote")
         writer.wait_for_more()
-        another = next(other for other in quorum.nodes if other is not node and other is not quorum.leader())
+        another = next(other for other in control_plane.nodes if other is not node and other is not control_plane.leader())
         another.kill()  # the majority now depends on the new node
-        quorum.leader()
+        control_plane.leader()
         writer.wait_for_more()
-    for living in quorum.alive():
+    for living in control_plane.alive():
         writer.assert_no_write_lost(living)
 
 
-def test_the_leader_can_be_removed(quorum):
-    leader = quorum.leader()
-    others = quorum.followers()
+def test_the_leader_can_be_removed(control_plane):
+    leader = control_plane.leader()
+    others = control_plane.followers()
     identity = members(leader)[leader.node_name]["ID"]
     others[0].call("/cluster/member/remove", {"ID": identity})
     wait_until(lambda: not leader.alive(), DEADLINE, "the removed node to end")
     assert leader.wait() == 3
-    quorum.nodes.remove(leader)
-    quorum.leader()
+    control_plane.nodes.remove(leader)
+    control_plane.leader()
     others[1].put("after", "x")
     assert others[0].range("after") == {"after": "x"}
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_node_confirms_its_own_removal(quorum, role):
-    node = quorum.leader() if role == "leader" else quorum.followers()[0]
+def test_node_confirms_its_own_removal(control_plane, role):
+    node = control_plane.leader() if role == "leader" else control_plane.followers()[0]
     identity = members(node)[node.node_name]["ID"]
     response = node.call("/cluster/member/remove", {"ID": identity})
     assert len(response["members"]) == 2 and identity not in [member["ID"] for member in response["members"]]
     wait_until(lambda: not node.alive(), DEADLINE, "the removed node to end")
     assert node.wait() == 3
-    quorum.nodes.remove(node)
-    assert node.node_name not in members(quorum.leader())
+    control_plane.nodes.remove(node)
+    assert node.node_name not in members(control_plane.leader())
 
 
-def test_member_address_can_be_changed(quorum):
-    moved = quorum.followers()[0]
-    through = quorum.leader()
+def test_member_address_can_be_changed(control_plane):
+    moved = control_plane.followers()[0]
+    through = control_plane.leader()
     move(moved, through)
     through.put("moved", "1")
     caught_up(moved, through)
@@ -216,41 +216,41 @@ def test_member_address_can_be_changed(quorum):
     assert moved.range("moved") == {"moved": "1"}
 
 
-def test_a_node_that_joined_starts_again_though_another_has_moved(quorum):
-    node = newcomer(quorum)
-    join(quorum, node, quorum.leader())
-    caught_up(node, quorum.leader())
-    moved = next(follower for follower in quorum.followers() if follower is not node)
-    through = quorum.leader()
+def test_a_node_that_joined_starts_again_though_another_has_moved(control_plane):
+    node = newcomer(control_plane)
+    join(control_plane, node, control_plane.leader())
+    caught_up(node, control_plane.leader())
+    moved = next(follower for follower in control_plane.followers() if follower is not node)
+    through = control_plane.leader()
     move(moved, through)
-    caught_up(moved, quorum.leader())
+    caught_up(moved, control_plane.leader())
     node.stop_keeping_data()
     node.start()  # with its old peer list
-    caught_up(node, quorum.leader())
+    caught_up(node, control_plane.leader())
     node.wait_for_log(f"control.peers: {moved.node_name} is at")
 
 
-def test_a_rolling_restart_loses_no_write_and_little_time(quorum):
-    with Writer(quorum) as writer:
+def test_a_rolling_restart_loses_no_write_and_little_time(control_plane):
+    with Writer(control_plane) as writer:
         writer.wait_for_more()
-        for node in list(quorum.nodes):
+        for node in list(control_plane.nodes):
             node.stop_keeping_data()
             node.start()
-            quorum.leader()
-            caught_up(node, quorum.leader(among=[other for other in quorum.nodes]))
+            control_plane.leader()
+            caught_up(node, control_plane.leader(among=[other for other in control_plane.nodes]))
             writer.wait_for_more()
-    for node in quorum.nodes:
+    for node in control_plane.nodes:
         writer.assert_no_write_lost(node)
     assert writer.longest < 30
 
 
 def test_backup_does_not_overwrite_files_by_default(tmp_path):
     """Renaming the backup into place would replace a device, a pipe or a link with a regular file."""
-    quorum = Quorum(1)
+    control_plane = ControlPlane(1)
     try:
-        quorum.start()
-        quorum.nodes[0].put("k", "v")
-        endpoint = f"127.0.0.1:{quorum.nodes[0].port}"
+        control_plane.start()
+        control_plane.nodes[0].put("k", "v")
+        endpoint = f"127.0.0.1:{control_plane.nodes[0].port}"
 
         def save(*words, reason=None):
             done = run("ctl", "--endpoints", endpoint, "snapshot", "save", *words,
@@ -288,7 +288,7 @@ def test_backup_does_not_overwrite_files_by_default(tmp_path):
         assert json.loads(run("ctl", "snapshot", "status", odd, "--json").stdout)["file"] == str(odd)
         run("ctl", "snapshot", "restore", odd, "--data", pipe, "--name", "n", "--revision", 9, expect=1)
     finally:
-        quorum.stop()
+        control_plane.stop()
     unusable = f"127.0.0.1:{free_port()}"
     refused = run("ctl", "--endpoints", f"{unusable},{endpoint}", "snapshot", "save", tmp_path / "b.snap",
                   expect=1).stderr
@@ -297,19 +297,19 @@ def test_backup_does_not_overwrite_files_by_default(tmp_path):
                   for path in tmp_path.iterdir()) == ['a "quoted" name', "a.snap", "link", "lost", "pipe"]
 
 
-def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
+def test_a_backup_becomes_a_new_cluster(control_plane, tmp_path):
     for i in range(200):
-        quorum.nodes[i % 3].put(f"b/{i:03}", "v" * 2000 + str(i))
-    lease = quorum.nodes[0].call("/lease/grant", {"TTL": "1000"})["ID"]
-    quorum.nodes[0].put("b/leased", "x", lease=lease)
-    expected = quorum.nodes[0].range("b/", range_end=text("b0"))
-    revision = int(quorum.nodes[0].put("last", "1")["header"]["revision"])
+        control_plane.nodes[i % 3].put(f"b/{i:03}", "v" * 2000 + str(i))
+    lease = control_plane.nodes[0].call("/lease/grant", {"TTL": "1000"})["ID"]
+    control_plane.nodes[0].put("b/leased", "x", lease=lease)
+    expected = control_plane.nodes[0].range("b/", range_end=text("b0"))
+    revision = int(control_plane.nodes[0].put("last", "1")["header"]["revision"])
     file = tmp_path / "backup.snap"
-    source = quorum.followers()[0]
+    source = control_plane.followers()[0]
     saved = json.loads(run("ctl", "--endpoints", f"127.0.0.1:{source.port}", "--json", "snapshot", "save",
                            file).stdout)
     assert saved["revision"] == revision and saved["keys"] == 202 and saved["leases"] == 1
-    quorum.nodes[0].put("too late", "x")
+    control_plane.nodes[0].put("too late", "x")
     assert json.loads(run("ctl", "--json", "snapshot", "status", file).stdout) == saved
 
     damaged = tmp_path / "damaged.snap"
@@ -320,7 +320,7 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
     damaged.write_bytes(file.read_bytes()[:-100])
     assert "damaged or incomplete" in run("ctl", "snapshot", "status", damaged, expect=1).stderr
 
-    restored = Quorum()
+    restored = ControlPlane()
     try:
         for node in restored.nodes:
             node.command()  # writes the node's config file
@@ -332,7 +332,7 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
             assert node.range("b/", range_end=text("b0")) == expected
             assert node.range("too late") == {}
             assert int(node.call("/lease/timetolive", {"ID": lease})["TTL"]) > 900
-        old, new = (cluster.nodes[0].status()["header"]["cluster_id"] for cluster in (quorum, restored))
+        old, new = (cluster.nodes[0].status()["header"]["cluster_id"] for cluster in (control_plane, restored))
         assert old != new
         response = restored.nodes[1].put("b/new", "y")
         assert int(response["header"]["revision"]) == RESTORED + 1
@@ -352,8 +352,8 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
         restored.stop()
 
 
-def test_a_backup_whose_client_hangs_up_or_is_slow(quorum):
-    node = quorum.nodes[0]
+def test_a_backup_whose_client_hangs_up_or_is_slow(control_plane):
+    node = control_plane.nodes[0]
     for i in range(40):
         node.put(f"big/{i}", "z" * 500_000)
     for _ in range(3):
@@ -378,8 +378,8 @@ def test_a_backup_whose_client_hangs_up_or_is_slow(quorum):
     assert last == 0 and size - len(raw(first["blob"])) == remaining
 
 
-def test_a_truncated_backup_is_detected(quorum):
-    node = quorum.followers()[0]
+def test_a_truncated_backup_is_detected(control_plane):
+    node = control_plane.followers()[0]
     for i in range(40):
         node.put(f"big/{i}", "z" * 500_000)
     with node.stream("/maintenance/snapshot") as stream:
@@ -399,37 +399,37 @@ def test_a_truncated_backup_is_detected(quorum):
     node.start()
 
 
-def test_joining_waits_until_the_member_is_added(quorum):
-    node = newcomer(quorum)
+def test_joining_waits_until_the_member_is_added(control_plane):
+    node = newcomer(control_plane)
     node.ready = lambda: "yet: add it" in node.log(None)
     node.start()
     del node.ready
-    quorum.nodes[0].call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
+    control_plane.nodes[0].call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
     wait_until(node.ready, DEADLINE, "it to serve")
-    quorum.nodes.append(node)
-    caught_up(node, quorum.leader(among=quorum.nodes[:3]))
-    wait_until(lambda: not members(quorum.nodes[0]).get("core-9", {"isLearner": True}).get("isLearner"),
+    control_plane.nodes.append(node)
+    caught_up(node, control_plane.leader(among=control_plane.nodes[:3]))
+    wait_until(lambda: not members(control_plane.nodes[0]).get("core-9", {"isLearner": True}).get("isLearner"),
                DEADLINE, "it to vote")
 
 
-def test_a_wiped_voter_cannot_rejoin(quorum):
+def test_a_wiped_voter_cannot_rejoin(control_plane):
     """A wiped voter could vote twice in one term, and has lost the entries that it acknowledged."""
-    lost = quorum.followers()[0]
-    identity = members(quorum.leader())[lost.node_name]["ID"]
+    lost = control_plane.followers()[0]
+    identity = members(control_plane.leader())[lost.node_name]["ID"]
     lost.kill()
-    quorum.nodes.remove(lost)
-    node = newcomer(quorum, peer=lost.peer_port)
+    control_plane.nodes.remove(lost)
+    node = newcomer(control_plane, peer=lost.peer_port)
     node.ready = lambda: "already had data" in node.log(None)
     node.start()
     del node.ready
     reason = "the member with this address is a voter"
-    wait_until(lambda: any(reason in one.log(None) for one in quorum.nodes),
+    wait_until(lambda: any(reason in one.log(None) for one in control_plane.nodes),
                DEADLINE, "a member to say why")
-    through = quorum.leader()
+    through = control_plane.leader()
     through.call("/cluster/member/remove", {"ID": identity})
     through.call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
     wait_until(node.ready, DEADLINE, "it to serve")
-    quorum.nodes.append(node)
+    control_plane.nodes.append(node)
     wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")
     assert members(through)["core-9"]["ID"] != identity
 

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from harness.control.quorum import Quorum, text
+from harness.control.control_plane import ControlPlane, text
 from harness.monitoring.on_call import NodeWithAdmin
 from harness.sidecar import ask, request_bytes
 from harness.wire import RawClient
@@ -27,11 +27,11 @@ class NodeWithFewFiles(NodeWithAdmin):
 @pytest.fixture(scope="module", params=[(NodeWithAdmin, 32), (NodeWithFewFiles, 10000)],
                 ids=["few connections", "few files"])
 def node(request):
-    quorum = Quorum(1, kind=request.param[0], max_connections=request.param[1])
+    control_plane = ControlPlane(1, kind=request.param[0], max_connections=request.param[1])
     try:
-        yield quorum.start().nodes[0]
+        yield control_plane.start().nodes[0]
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def send(port, *arguments):

@@ -13,7 +13,7 @@ import pytest
 
 from harness import free_port, toml_table
 from harness.clock import DEADLINE
-from harness.control.quorum import QUORUM_SECRET, ControlNode, Quorum, text, token_field
+from harness.control.control_plane import CONTROL_SECRET, ControlNode, ControlPlane, text, token_field
 from harness.faults.far_link import FarLink
 from harness.protocols.pki import LEDGER, tls_section
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
@@ -23,18 +23,18 @@ ANONYMOUS = "outrider_control_anonymous_requests_total"
 
 
 @contextlib.contextmanager
-def running(quorum):
+def running(control_plane):
     try:
-        yield quorum.start()
+        yield control_plane.start()
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 @pytest.fixture(scope="module")
 def node():
-    with running(Quorum(1, secret=QUORUM_SECRET)) as quorum:
-        yield quorum.nodes[0]
-        assert QUORUM_SECRET not in quorum.nodes[0].log(None)
+    with running(ControlPlane(1, secret=CONTROL_SECRET)) as control_plane:
+        yield control_plane.nodes[0]
+        assert CONTROL_SECRET not in control_plane.nodes[0].log(None)
 
 
 def call_api(node, path, headers=None, **body):
@@ -52,9 +52,9 @@ def with_secret(secret):
     return {"secret": secret} if secret else {}
 
 
-def await_peers(quorum):
-    wait_until(lambda: all(one.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1
-                           for one in quorum.nodes), DEADLINE, "all connections")
+def await_peers(control_plane):
+    wait_until(lambda: all(one.metric("outrider_control_peers_connected") == len(control_plane.nodes) - 1
+                           for one in control_plane.nodes), DEADLINE, "all connections")
 
 
 @pytest.mark.parametrize("key, address", [("api_listen", "[::]:1"), ("peer_listen", "10.0.0.1:1")])
@@ -83,7 +83,7 @@ def test_only_version_health_and_members_are_open(node):
     for path in paths:
         assert call_api(node, path)["error"] == "etcdserver: user name is empty", path
         assert call_api(node, path, token_field(OTHER))["error"] == "etcdserver: invalid auth token", path
-    for token in (",", token_field(QUORUM_SECRET)["Authorization"][:-1]):
+    for token in (",", token_field(CONTROL_SECRET)["Authorization"][:-1]):
         assert call_api(node, "/kv/range", {"Authorization": token})["code"] == 16
     for password in ("", OTHER):
         assert "authentication failed" in call_api(node, "/auth/authenticate", password=password)["error"]
@@ -107,11 +107,11 @@ def test_each_command_says_how_to_give_the_secret(node, tmp_path, secret, words)
 
 
 def test_ctl_presents_the_secret(node, tmp_path):
-    (tmp_path / "secret").write_text(QUORUM_SECRET + "\n")
+    (tmp_path / "secret").write_text(CONTROL_SECRET + "\n")
     assert ctl([node], OTHER, "--secret-file", tmp_path / "secret", "kv", "put", "a", "b").returncode == 0
     assert ctl([node], None, "--secret-file", tmp_path / "missing", "status").returncode == 2
     for line in ("status", "watch a --revision 1 --count 1", f"snapshot save {tmp_path}/backup"):
-        assert ctl([node], QUORUM_SECRET, *line.split()).returncode == 0, line
+        assert ctl([node], CONTROL_SECRET, *line.split()).returncode == 0, line
 
 
 def member(node, upstream, secret, service=None, leads=True):
@@ -124,12 +124,12 @@ def member(node, upstream, secret, service=None, leads=True):
 
 @pytest.mark.parametrize("of_node, of_others", [("\n", ""), ("", "\n"), ("\n", "\r\n")])
 def test_trailing_newline_in_a_secret_is_ignored(tmp_path, of_node, of_others):
-    secret = QUORUM_SECRET + of_others
+    secret = CONTROL_SECRET + of_others
     (tmp_path / "secret").write_text(secret)
-    quorum = Quorum(2, secret=secret)
-    first = quorum.nodes[0]
-    first.settings["secret"] = QUORUM_SECRET + of_node
-    with running(quorum), app() as upstream, member(first, upstream, secret, "shop", leads=False) as sidecar:
+    control_plane = ControlPlane(2, secret=secret)
+    first = control_plane.nodes[0]
+    first.settings["secret"] = CONTROL_SECRET + of_node
+    with running(control_plane), app() as upstream, member(first, upstream, secret, "shop", leads=False) as sidecar:
         wait_until(lambda: sidecar.json("/rollout")["registered"], DEADLINE, "the registration")
         assert ctl([first], secret, "status").returncode == 0
         assert ctl([first], None, "--secret-file", tmp_path / "secret", "status").returncode == 0
@@ -139,22 +139,22 @@ def test_trailing_newline_in_a_secret_is_ignored(tmp_path, of_node, of_others):
 
 def test_a_sidecar_leads_and_registers_with_one_secret_of_its_list(node):
     before = node.metric(ANONYMOUS)
-    with app() as upstream, member(node, upstream, [OTHER, QUORUM_SECRET], "shop") as sidecar:
+    with app() as upstream, member(node, upstream, [OTHER, CONTROL_SECRET], "shop") as sidecar:
         wait_until(lambda: sidecar.admin("/leader/g").status == 200 and sidecar.json("/rollout")["registered"]
                    and node.metric("outrider_control_watchers"), DEADLINE, "the lead")
-        assert QUORUM_SECRET not in sidecar.admin("/config").body.decode() + sidecar.log(None)
+        assert CONTROL_SECRET not in sidecar.admin("/config").body.decode() + sidecar.log(None)
     assert node.metric(ANONYMOUS) == before
 
 
 @pytest.mark.parametrize("secret, words, service", [(None, "is missing", "shop"), (OTHER, "is wrong", None)])
 @pytest.mark.slow
 def test_a_sidecar_says_how_to_give_the_secret_also_after_an_outage(secret, words, service):
-    with running(Quorum(1, **with_secret(secret))) as quorum, app() as upstream:
-        one = quorum.nodes[0]
+    with running(ControlPlane(1, **with_secret(secret))) as control_plane, app() as upstream:
+        one = control_plane.nodes[0]
         with member(one, upstream, secret, service, leads=not service) as sidecar:
             one.stop_keeping_data()
             sidecar.wait_for_log("cannot be reached")
-            one.settings["secret"] = QUORUM_SECRET
+            one.settings["secret"] = CONTROL_SECRET
             one.start()
             sidecar.wait_for_log(words + ". Sidecars read the secret from control.secret")
             assert "Set control.secret" in str(sidecar.json("/overview?brief")["alerts"])
@@ -163,14 +163,14 @@ def test_a_sidecar_says_how_to_give_the_secret_also_after_an_outage(secret, word
 @pytest.mark.slow
 @pytest.mark.parametrize("joins", [False, True])
 def test_a_peer_needs_the_secret(joins):
-    quorum = Quorum(2 if joins else 3, secret=QUORUM_SECRET, election_timeout="500ms")
+    control_plane = ControlPlane(2 if joins else 3, secret=CONTROL_SECRET, election_timeout="500ms")
     port = free_port()
-    third = quorum.nodes.pop() if not joins else ControlNode(
-        "core-2", free_port(), port, {**quorum.peers, "core-2": f"127.0.0.1:{port}"}, join=True)
-    with running(quorum):
+    third = control_plane.nodes.pop() if not joins else ControlNode(
+        "core-2", free_port(), port, {**control_plane.peers, "core-2": f"127.0.0.1:{port}"}, join=True)
+    with running(control_plane):
         if joins:
-            assert ctl(quorum.nodes, QUORUM_SECRET, "member", "add", f"127.0.0.1:{port}").returncode == 0
-        quorum.nodes.append(third)
+            assert ctl(control_plane.nodes, CONTROL_SECRET, "member", "add", f"127.0.0.1:{port}").returncode == 0
+        control_plane.nodes.append(third)
         third.ready = lambda: True  # a joining node does not listen yet
         third.settings.pop("secret", None)
         for settings in ({}, {"secret": OTHER}, {"allow_anonymous": True}):
@@ -178,12 +178,12 @@ def test_a_peer_needs_the_secret(joins):
             third.start().wait_for_log("give both a common control.secret")
             third.kill()
             third.log_path.unlink()
-        for one in quorum.nodes[:2]:
+        for one in control_plane.nodes[:2]:
             assert "core-2 is connected" not in one.log(None)
         del third.ready
-        third.settings.update(secret=[OTHER, QUORUM_SECRET], allow_anonymous=False)
+        third.settings.update(secret=[OTHER, CONTROL_SECRET], allow_anonymous=False)
         third.start()
-        await_peers(quorum)
+        await_peers(control_plane)
 
 
 @pytest.mark.realtime
@@ -192,7 +192,7 @@ def test_a_joining_node_survives_garbage_behind_a_nonce():
         untrusted.settimeout(DEADLINE)
         port = free_port()
         peers = {"core-0": f"127.0.0.1:{untrusted.getsockname()[1]}", "core-1": f"127.0.0.1:{port}"}
-        joiner = ControlNode("core-1", free_port(), port, peers, join=True, secret=QUORUM_SECRET)
+        joiner = ControlNode("core-1", free_port(), port, peers, join=True, secret=CONTROL_SECRET)
         joiner.ready = lambda: True  # a joining node does not listen yet
         joiner.start()
         try:
@@ -210,27 +210,27 @@ def test_a_joining_node_survives_garbage_behind_a_nonce():
 @pytest.mark.slow
 def test_rolling_restarts_enable_and_rotate_the_control_plane_secret():
     def restart(clients_secret, **settings):
-        for one in quorum.nodes:
+        for one in control_plane.nodes:
             one.stop_keeping_data()
             one.settings.update(settings)
             one.start()
-            await_peers(quorum)
+            await_peers(control_plane)
             assert ctl([one], clients_secret, "kv", "put", "a", "b").returncode == 0
             # A client finds a node that already knows the new secret.
-            assert ctl(quorum.nodes, settings["secret"][-1], "kv", "get", "a").returncode == 0
+            assert ctl(control_plane.nodes, settings["secret"][-1], "kv", "get", "a").returncode == 0
 
     def codes():
         return {call_api(one, "/kv/range", token, key=text("a"), serializable=True).get("code")
-                for one in quorum.nodes}
+                for one in control_plane.nodes}
 
-    with running(Quorum(3, election_timeout="500ms")) as quorum:
-        first = quorum.nodes[0]
-        restart(None, secret=[QUORUM_SECRET], allow_anonymous=True)
+    with running(ControlPlane(3, election_timeout="500ms")) as control_plane:
+        first = control_plane.nodes[0]
+        restart(None, secret=[CONTROL_SECRET], allow_anonymous=True)
         assert first.metric(ANONYMOUS) > 0
         assert "not enabled" in call_api(first, "/auth/authenticate", password="of another etcd")["error"]
-        token = {"Authorization": call_api(first, "/auth/authenticate", password=QUORUM_SECRET)["token"]}
-        restart(QUORUM_SECRET, secret=[QUORUM_SECRET], allow_anonymous=False)
-        restart(QUORUM_SECRET, secret=[QUORUM_SECRET, OTHER])
+        token = {"Authorization": call_api(first, "/auth/authenticate", password=CONTROL_SECRET)["token"]}
+        restart(CONTROL_SECRET, secret=[CONTROL_SECRET], allow_anonymous=False)
+        restart(CONTROL_SECRET, secret=[CONTROL_SECRET, OTHER])
         assert codes() == {None}
         restart(OTHER, secret=[OTHER])
         assert codes() == {16}
@@ -262,14 +262,14 @@ class Forger(FarLink):
 @pytest.mark.parametrize("target, kind", [pytest.param(0, b"\x12", id="a reflected refusal"),
                                           pytest.param(1, b"\x1a", id="a ping after the handshake")])
 def test_attacker_at_a_peer_address_cannot_stop_a_node(target, kind):
-    quorum = Quorum(2, secret=QUORUM_SECRET)
-    with Forger(quorum.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as untrusted:
+    control_plane = ControlPlane(2, secret=CONTROL_SECRET)
+    with Forger(control_plane.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as untrusted:
         # Give the first node a dead address, so that only the first node can open a connection.
-        quorum.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{untrusted.port}"})
+        control_plane.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{untrusted.port}"})
         try:
-            for one in quorum.nodes:
+            for one in control_plane.nodes:
                 one.start()
-            wait_until(lambda: untrusted.forged >= 4 or len(quorum.alive()) < 2, DEADLINE, "forged frames")
-            assert quorum.alive() == quorum.nodes
+            wait_until(lambda: untrusted.forged >= 4 or len(control_plane.alive()) < 2, DEADLINE, "forged frames")
+            assert control_plane.alive() == control_plane.nodes
         finally:
-            quorum.stop()
+            control_plane.stop()

@@ -11,7 +11,7 @@ import pytest
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.control.coordination import EtcdCluster
-from harness.control.quorum import QUORUM_SECRET, ControlNode, Quorum, token_field
+from harness.control.control_plane import CONTROL_SECRET, ControlNode, ControlPlane, token_field
 from harness.control.rolling import RollingRestarts
 from harness.control.tls_node import TlsNode, files_of
 from harness.faults.far_link import FarLink
@@ -21,32 +21,32 @@ from harness.sidecar import Sidecar, route, run, wait_until
 NEW, UNKNOWN = "the next secret, of at least 32 characters", "a secret that no control-plane node knows"
 PLAIN_REQUESTS = 'outrider_plaintext_requests_total{listener="api"}'
 PROTOCOL_FAILURES = 'outrider_tls_handshakes_total{listener="api",outcome="protocol"}'
-TOKEN = token_field(QUORUM_SECRET)["Authorization"]
+TOKEN = token_field(CONTROL_SECRET)["Authorization"]
 
 
 @contextlib.contextmanager
 def one_node(kind=ControlNode, **settings):
-    quorum = Quorum(1, kind, **settings)
+    control_plane = ControlPlane(1, kind, **settings)
     try:
-        yield quorum.start().nodes[0]
+        yield control_plane.start().nodes[0]
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 @pytest.fixture(scope="module")
 def node():
-    with one_node(secret=[NEW, QUORUM_SECRET]) as one:
+    with one_node(secret=[NEW, CONTROL_SECRET]) as one:
         yield one
 
 
-def ctl(ports, *words, secret=QUORUM_SECRET, **variables):
+def ctl(ports, *words, secret=CONTROL_SECRET, **variables):
     return run("ctl", "--endpoints", ",".join(f"127.0.0.1:{port}" for port in ports), *words,
                env={**os.environ, "OUTRIDER_CONTROL_SECRET": secret, **variables})
 
 
 def sidecar_at(*ports, **control):
     """Returns a sidecar that uses the nodes at `ports`. Starting it does not wait until it is ready."""
-    control = {"endpoints": [f"127.0.0.1:{port}" for port in ports], "secret": QUORUM_SECRET, **control}
+    control = {"endpoints": [f"127.0.0.1:{port}" for port in ports], "secret": CONTROL_SECRET, **control}
     sidecar = Sidecar(toml_table("[node]", {"name": "a", "service": f"shop-{free_port()}"})
                       + toml_table("[control]", control) + route(respond={"body": "local"}))
 
@@ -111,7 +111,7 @@ def openssl_request(port, key, *options):
     request = "POST /v3/auth/status HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}"
     return subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-ign_eof", "-psk", key, "-psk_identity",
-         "outrider-" + derived(QUORUM_SECRET, b"identity"), *options],
+         "outrider-" + derived(CONTROL_SECRET, b"identity"), *options],
         input=request, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=DEADLINE).stdout
 
 
@@ -124,7 +124,7 @@ def test_an_eavesdropper_sees_no_token_and_no_data(node, tmp_path):
             assert done.returncode == 0 and "TLS" not in done.stderr, done
         assert sidecar.json("/config")["control"]["tls"] == "secret"
         assert {stream[:2] == b"\x16\x03" for stream in relay.streams if len(stream) > 1} == {True}
-        assert not any(map(relay.saw, ("HTTP/1.1", TOKEN, derived(QUORUM_SECRET, b"key"))))
+        assert not any(map(relay.saw, ("HTTP/1.1", TOKEN, derived(CONTROL_SECRET, b"key"))))
 
 
 def test_tls_off_uses_plain_text(node):
@@ -138,23 +138,23 @@ def test_tls_off_uses_plain_text(node):
 
 
 def test_ctl_rejects_conflicting_tls_options(node):
-    for words, secret in ((["--tls", "secret"], ""), (["--tls", "mutual"], QUORUM_SECRET),
-                          (["--tls", "off", "--cacert", ROOT.ca], QUORUM_SECRET)):
+    for words, secret in ((["--tls", "secret"], ""), (["--tls", "mutual"], CONTROL_SECRET),
+                          (["--tls", "off", "--cacert", ROOT.ca], CONTROL_SECRET)):
         done = ctl([node.port], *words, "status", secret=secret)
         assert done.returncode == 2 and "--tls" in done.stderr, done
 
 
 def test_the_handshake_uses_tls_1_3_with_ecdhe(node):
-    said = openssl_request(node.port, derived(QUORUM_SECRET, b"key"), "-groups", "X25519")
+    said = openssl_request(node.port, derived(CONTROL_SECRET, b"key"), "-groups", "X25519")
     assert "200 OK" in said and "Reused, TLSv1.3" in said and "X25519" in said, said
-    assert "200 OK" not in openssl_request(node.port, derived(QUORUM_SECRET, b"key"), "-tls1_2")
+    assert "200 OK" not in openssl_request(node.port, derived(CONTROL_SECRET, b"key"), "-tls1_2")
 
 
 @pytest.mark.parametrize("mode", ["off", "optional", "public"])
 def test_a_copied_identity_or_token_does_not_replace_the_key(mode):
-    with one_node(TlsNode, tls=mode, secret=QUORUM_SECRET) as one:
-        assert "200 OK" in openssl_request(one.port, derived(QUORUM_SECRET, b"key"))
-        for key in TOKEN, derived(QUORUM_SECRET, b"identity"):
+    with one_node(TlsNode, tls=mode, secret=CONTROL_SECRET) as one:
+        assert "200 OK" in openssl_request(one.port, derived(CONTROL_SECRET, b"key"))
+        for key in TOKEN, derived(CONTROL_SECRET, b"identity"):
             assert "200 OK" not in openssl_request(one.port, key)
             # With this cipher suite, the node ignores the pre-shared key and falls back to certificates.
             assert "200 OK" not in openssl_request(one.port, key, "-ciphersuites", "TLS_AES_256_GCM_SHA384",
@@ -164,11 +164,11 @@ def test_a_copied_identity_or_token_does_not_replace_the_key(mode):
 def test_a_server_that_knows_a_retired_secret_gets_no_token_for_the_new_one(tmp_path):
     port, output = free_port(), tmp_path / "output"
     command = ["openssl", "s_server", "-quiet", "-nocert", "-accept", f"127.0.0.1:{port}",
-               "-psk", derived(QUORUM_SECRET, b"key"),
-               "-psk_identity", "outrider-" + derived(QUORUM_SECRET, b"identity")]
+               "-psk", derived(CONTROL_SECRET, b"key"),
+               "-psk_identity", "outrider-" + derived(CONTROL_SECRET, b"identity")]
     with output.open("wb") as file, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=file) as server:
         try:
-            with sidecar_at(port, secret=[QUORUM_SECRET, NEW]):
+            with sidecar_at(port, secret=[CONTROL_SECRET, NEW]):
                 wait_until(lambda: b"\r\n\r\n" in output.read_bytes(), what="a request")
         finally:
             server.kill()
@@ -178,8 +178,8 @@ def test_a_server_that_knows_a_retired_secret_gets_no_token_for_the_new_one(tmp_
 
 @pytest.mark.parametrize("mode", ["off", "optional"])
 def test_a_sidecar_tries_each_of_its_secrets(mode):
-    secrets = [UNKNOWN, UNKNOWN + "!", NEW, QUORUM_SECRET]
-    with one_node(TlsNode, tls=mode, secret=QUORUM_SECRET) as one, \
+    secrets = [UNKNOWN, UNKNOWN + "!", NEW, CONTROL_SECRET]
+    with one_node(TlsNode, tls=mode, secret=CONTROL_SECRET) as one, \
          sidecar_at(one.port, secret=secrets) as sidecar:
         await_registration(sidecar)
         wait_until(lambda: one.metric("outrider_control_watchers"), what="the sidecar's watch")
@@ -188,7 +188,7 @@ def test_a_sidecar_tries_each_of_its_secrets(mode):
 
 @pytest.mark.parametrize("mode", ["off", "optional"])
 def test_a_wrong_secret_is_reported_on_both_ends(mode):
-    with one_node(TlsNode, tls=mode, secret=QUORUM_SECRET) as one:
+    with one_node(TlsNode, tls=mode, secret=CONTROL_SECRET) as one:
         done = ctl([one.port], "kv", "get", "a", secret=UNKNOWN)
         assert done.returncode == 1 and "secret is wrong" in done.stderr and "off" not in done.stderr, done
         one.wait_for_log("the client's secret is not in this node's control.secret")
@@ -245,7 +245,7 @@ def test_clients_fail_over_from_servers_that_lack_the_secret(node):
 
 
 def test_optional_mode_counts_the_secret_as_plain_text():
-    with one_node(TlsNode, tls="optional", secret=QUORUM_SECRET) as one:
+    with one_node(TlsNode, tls="optional", secret=CONTROL_SECRET) as one:
         assert ctl([one.port], *files_of(ADMIN), "kv", "put", "a", "b").returncode == 0
         assert one.metric(PLAIN_REQUESTS) == 0
         assert ctl([one.port], "kv", "put", "a", "b").returncode == 0
@@ -253,10 +253,10 @@ def test_optional_mode_counts_the_secret_as_plain_text():
 
 
 def test_mutual_mode_never_accepts_the_secret_instead_of_a_certificate():
-    with one_node(TlsNode, tls="mutual", secret=QUORUM_SECRET) as one:
+    with one_node(TlsNode, tls="mutual", secret=CONTROL_SECRET) as one:
         done = ctl([one.port], "--timeout", "3s", "kv", "put", "a", "b")
         assert done.returncode == 1 and 'tls = "mutual"' in done.stderr, done
-        assert "200 OK" not in openssl_request(one.port, derived(QUORUM_SECRET, b"key"))
+        assert "200 OK" not in openssl_request(one.port, derived(CONTROL_SECRET, b"key"))
         assert not one.range("a")
 
 
@@ -271,11 +271,11 @@ def test_a_node_without_certificates_explains_why_it_rejects_other_tls_clients(n
 def test_partial_client_hellos_hold_no_handshake_slot(fragment):
     """A node has 256 slots. A handshake that loses its slot or times out is counted with another outcome."""
     record = b"\x16\x03\x01" + len(fragment).to_bytes(2, "big") + fragment
-    with one_node(secret=QUORUM_SECRET) as one, contextlib.ExitStack() as stack:
+    with one_node(secret=CONTROL_SECRET) as one, contextlib.ExitStack() as stack:
         for _ in range(300):
             stack.enter_context(socket.create_connection(("127.0.0.1", one.port), DEADLINE)).sendall(record)
         wait_until(lambda: one.metric(PROTOCOL_FAILURES) == 300, what="the end of the partial handshakes")
-        assert "200 OK" in openssl_request(one.port, derived(QUORUM_SECRET, b"key"))
+        assert "200 OK" in openssl_request(one.port, derived(CONTROL_SECRET, b"key"))
         one.wait_for_log("the client's first record is not a whole ClientHello")
 
 
@@ -287,7 +287,7 @@ def padding_options(size):
 @pytest.mark.parametrize("padding", [0, 5_000, 14_000])
 def test_a_client_hello_may_arrive_in_several_segments(node, padding):
     with SegmentingRelay(node.port) as relay:
-        said = openssl_request(relay.port, derived(QUORUM_SECRET, b"key"), *padding_options(padding))
+        said = openssl_request(relay.port, derived(CONTROL_SECRET, b"key"), *padding_options(padding))
     assert "200 OK" in said, "a whole ClientHello was rejected"
 
 
@@ -298,15 +298,15 @@ def test_ctl_connects_over_a_link_with_small_segments(node):
 
 
 def test_a_node_with_certificates_accepts_a_client_hello_in_several_records():
-    with one_node(TlsNode, tls="optional", secret=QUORUM_SECRET) as one, SegmentingRelay(one.port) as relay:
-        assert "200 OK" in openssl_request(relay.port, derived(QUORUM_SECRET, b"key"),
+    with one_node(TlsNode, tls="optional", secret=CONTROL_SECRET) as one, SegmentingRelay(one.port) as relay:
+        assert "200 OK" in openssl_request(relay.port, derived(CONTROL_SECRET, b"key"),
                                            "-max_send_frag", "512", *padding_options(5_000))
 
 
 @pytest.mark.slow
 def test_no_write_fails_during_secret_rotation():
-    with RollingRestarts(Quorum(secret=QUORUM_SECRET), {"secret": QUORUM_SECRET}) as system:
-        system.restart_nodes(secret=[QUORUM_SECRET, NEW])
+    with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}) as system:
+        system.restart_nodes(secret=[CONTROL_SECRET, NEW])
         system.restart_sidecars(secret=NEW)
         system.switch_ctl(NEW)
         system.restart_nodes(secret=[NEW])
@@ -314,8 +314,8 @@ def test_no_write_fails_during_secret_rotation():
 
 @pytest.mark.slow
 def test_no_write_fails_if_sidecars_keep_both_secrets_during_rotation():
-    both = [QUORUM_SECRET, NEW]
-    with RollingRestarts(Quorum(secret=both), {"secret": QUORUM_SECRET}) as system:
+    both = [CONTROL_SECRET, NEW]
+    with RollingRestarts(ControlPlane(secret=both), {"secret": CONTROL_SECRET}) as system:
         system.restart_sidecars(secret=both)
         system.switch_ctl(NEW)
         system.restart_nodes(secret=[NEW])
@@ -323,9 +323,9 @@ def test_no_write_fails_if_sidecars_keep_both_secrets_during_rotation():
 
 @pytest.mark.slow
 def test_no_write_fails_during_the_move_to_mutual_tls():
-    quorum = Quorum(3, TlsNode, tls="off", secret=QUORUM_SECRET)
-    with RollingRestarts(quorum, {"secret": QUORUM_SECRET}) as system:
+    control_plane = ControlPlane(3, TlsNode, tls="off", secret=CONTROL_SECRET)
+    with RollingRestarts(control_plane, {"secret": CONTROL_SECRET}) as system:
         system.restart_nodes(tls="optional")
         system.restart_sidecars(tls="mutual", tables=tls_section(LEDGER.directory))
-        system.switch_ctl(QUORUM_SECRET, *files_of(ADMIN))
+        system.switch_ctl(CONTROL_SECRET, *files_of(ADMIN))
         system.restart_nodes(tls="mutual")

@@ -2,7 +2,7 @@
 import pytest
 
 from harness.clock import DEADLINE
-from harness.control.quorum import ControlNode, Quorum
+from harness.control.control_plane import ControlNode, ControlPlane
 from harness.faults.faulty_disk import FaultyDisk
 from harness.leadership.ledger_group import Group, append, settle
 from harness.sidecar import wait_until
@@ -25,8 +25,8 @@ def await_readiness(node, status):
 
 
 @pytest.fixture
-def quorum():
-    nodes = Quorum(kind=NodeOnFaultyDisk, election_timeout="1s")
+def control_plane():
+    nodes = ControlPlane(kind=NodeOnFaultyDisk, election_timeout="1s")
     try:
         for node in nodes.start().nodes:
             await_readiness(node, 200)
@@ -38,25 +38,25 @@ def quorum():
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_node_with_a_hung_disk_steps_down_until_it_catches_up(quorum, leads):
-    sick = quorum.leader() if leads else quorum.followers()[0]
-    others = [node for node in quorum.nodes if node is not sick]
+def test_node_with_a_hung_disk_steps_down_until_it_catches_up(control_plane, leads):
+    sick = control_plane.leader() if leads else control_plane.followers()[0]
+    others = [node for node in control_plane.nodes if node is not sick]
     sick.disk.hang_syncs()
     others[0].put("a", "1")
     await_readiness(sick, 503)
     assert b"disk is far behind" in sick.get("/ready")[1]
     sick.wait_for_log("unready and is handing over" if leads else "unready; check the disk")
-    quorum.leader(among=others).put("a", "2")
+    control_plane.leader(among=others).put("a", "2")
     sick.disk.heal()
     await_readiness(sick, 200)
     assert sick.range("a") == {"a": "2"}
 
 
 @pytest.mark.nightly
-def test_a_group_gets_a_successor_while_the_disk_of_the_control_plane_leader_hangs(quorum):
-    with Group(quorum=quorum, hold="20s") as group:
+def test_a_group_gets_a_successor_while_the_disk_of_the_control_plane_leader_hangs(control_plane):
+    with Group(control_plane=control_plane, hold="20s") as group:
         leader, *_ = settle(group)
-        sick = quorum.leader()
+        sick = control_plane.leader()
         sick.disk.hang_syncs()
         leader.kill()
         sick.wait_for_log("unready and is handing over")
@@ -65,12 +65,12 @@ def test_a_group_gets_a_successor_while_the_disk_of_the_control_plane_leader_han
         sick.disk.heal()
 
 
-def test_similarly_slow_disks_cause_no_election(quorum):
-    leader = quorum.leader()
+def test_similarly_slow_disks_cause_no_election(control_plane):
+    leader = control_plane.leader()
     term = leader.status()["raftTerm"]
-    for node in quorum.nodes:
+    for node in control_plane.nodes:
         node.disk.delay_syncs(2.2 if node is leader else 1)
     for number in range(3):
         leader.put("a", str(number))
     assert leader.status()["raftTerm"] == term
-    assert not any("far behind" in node.log(None) for node in quorum.nodes)
+    assert not any("far behind" in node.log(None) for node in control_plane.nodes)

@@ -7,7 +7,7 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.control.quorum import QUORUM_SECRET, Quorum, Refused, refused, text
+from harness.control.control_plane import CONTROL_SECRET, ControlPlane, Refused, refused, text
 from harness.control.tls_node import CORE, TlsNode, files_of
 from harness.protocols.pki import ADMIN, DOMAIN, LEDGER, ROOT, UNTRUSTED, WEB, TlsClient, TlsSidecar
 from harness.sidecar import Sidecar, app, ask, cluster, route, run, wait_until
@@ -17,11 +17,11 @@ DENIED = (403, "etcdserver: permission denied", 7)
 
 
 @contextlib.contextmanager
-def running(quorum):
+def running(control_plane):
     try:
-        yield quorum.start()
+        yield control_plane.start()
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def ctl(node, *arguments, own=ADMIN):
@@ -30,8 +30,8 @@ def ctl(node, *arguments, own=ADMIN):
 
 @pytest.fixture(scope="module")
 def node():
-    with running(Quorum(1, TlsNode, tls="mutual", operators=[f"{DOMAIN}/ops/*"])) as quorum:
-        yield quorum.nodes[0]
+    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[f"{DOMAIN}/ops/*"])) as control_plane:
+        yield control_plane.nodes[0]
 
 
 def test_ctl_works_over_tls(node, tmp_path):
@@ -55,8 +55,8 @@ def test_a_node_says_that_its_certificate_expires_soon(node):
         own = ROOT.issue(CORE.name, "localhost", "127.0.0.1", begins=-86400, lasts=3600)
 
     assert node.metric("outrider_tls_certificate_expires_soon") == 0
-    with running(Quorum(1, OldNode, tls="mutual")) as quorum:
-        assert quorum.nodes[0].metric("outrider_tls_certificate_expires_soon") == 1
+    with running(ControlPlane(1, OldNode, tls="mutual")) as control_plane:
+        assert control_plane.nodes[0].metric("outrider_tls_certificate_expires_soon") == 1
 
 
 @pytest.mark.needs("etcdctl")
@@ -117,9 +117,9 @@ def test_a_sidecar_writes_only_its_services_keys():
                           + cluster("app", upstream.port, health={"timeout": "2s"}))
 
     services = {"shop": [WEB.name, LEDGER.name], "shop0": [bank.name]}
-    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as quorum, \
+    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as control_plane, \
          app() as upstream:
-        one = quorum.nodes[0]
+        one = control_plane.nodes[0]
         with sidecar_of("shop") as honest, sidecar_of("shop0") as impostor:
             wait_until(lambda: honest.admin("/leader/shop").status == 200
                        and honest.json("/rollout")["registered"], 30, "a leader")
@@ -160,9 +160,9 @@ def test_a_service_fills_only_its_share_and_a_group_elects_in_a_full_store():
         return i
 
     services = {"shop": [WEB.name], "ledger": [LEDGER.name], **{f"s{i}": [f"{DOMAIN}/s"] for i in range(14)}}
-    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services,
-                        max_store="1MiB")) as quorum, app() as upstream:
-        one = quorum.nodes[0]
+    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services,
+                        max_store="1MiB")) as control_plane, app() as upstream:
+        one = control_plane.nodes[0]
         one.caller = WEB
         assert fill(lambda i: one.put(f"outrider/seen/shop/{i}", "x" * 8000), "a share") == 4
         assert fill(lambda i: one.call("/election/campaign", {
@@ -178,15 +178,15 @@ def test_a_service_fills_only_its_share_and_a_group_elects_in_a_full_store():
 
 
 def test_an_operators_session_survives_a_snapshot():
-    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], snapshot_entries=100)) as quorum:
-        one = quorum.nodes[0]
+    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name], snapshot_entries=100)) as control_plane:
+        one = control_plane.nodes[0]
         session = (one.call("/session/open")["session"], 1)
         first = one.call("/kv/put", {"key": text("a")}, session=session)
         with TlsClient(one.port) as client:
             wait_until(lambda: ask(client, "/v3/kv/put", method="POST", body=b'{"key":"Yg=="}')
                        and list(one.data.rglob("*.snap")), 30, "a snapshot")
         one.stop_keeping_data()
-        quorum.start()
+        control_plane.start()
         assert one.call("/kv/put", {"key": text("a")},
                         session=session)["header"]["revision"] == first["header"]["revision"]
 
@@ -209,10 +209,10 @@ def test_a_new_sidecar_that_the_control_plane_refuses_stays_unready(mistake):
     own = UNTRUSTED.issue(WEB.name) if mistake == "wrong certificate" else WEB
     control = {"tls": "off" if mistake == "no TLS" else "mutual"}
     if mistake != "no secret":
-        control["secret"] = "w" * 32 if mistake == "wrong secret" else QUORUM_SECRET
-    with running(Quorum(1, TlsNode, tls="mutual", secret=QUORUM_SECRET)) as quorum:
+        control["secret"] = "w" * 32 if mistake == "wrong secret" else CONTROL_SECRET
+    with running(ControlPlane(1, TlsNode, tls="mutual", secret=CONTROL_SECRET)) as control_plane:
         # The second endpoint is down. The sidecar must still report the rejection, and not an outage.
-        control["endpoints"] = [f"127.0.0.1:{port}" for port in (quorum.nodes[0].port, free_port())]
+        control["endpoints"] = [f"127.0.0.1:{port}" for port in (control_plane.nodes[0].port, free_port())]
         files = {"certificate": str(own.certificate), "key": str(own.key), "ca": str(ROOT.ca)}
         sidecar = Sidecar(toml_table("[node]", {"name": "a", "service": "shop"}) + toml_table("[tls]", files)
                           + toml_table("[control]", control) + route(respond={"body": "own"}))
@@ -247,30 +247,30 @@ def test_sidecars_elect_and_hand_over_by_tls(node):
             assert first.wait() == 0
 
 
-def whole(quorum):
-    return all(node.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1
-               for node in quorum.nodes)
+def whole(control_plane):
+    return all(node.metric("outrider_control_peers_connected") == len(control_plane.nodes) - 1
+               for node in control_plane.nodes)
 
 
 @pytest.mark.slow
 def test_two_rolling_restarts_move_the_control_plane_to_tls():
-    with running(Quorum(3, TlsNode, tls="off")) as quorum:
+    with running(ControlPlane(3, TlsNode, tls="off")) as control_plane:
         for mode in ("optional", "mutual"):
-            for one in quorum.nodes:
+            for one in control_plane.nodes:
                 one.stop_keeping_data()
                 one.settings["tls"] = mode
                 one.start()
-                wait_until(lambda: whole(quorum), 30, "all connections")
+                wait_until(lambda: whole(control_plane), 30, "all connections")
                 one.put(f"{mode}/{one.node_name}", "x")
-        assert len(quorum.leader().range("a", range_end=text("z"))) == 6
-        with RawClient(quorum.nodes[0].port) as plain:
+        assert len(control_plane.leader().range("a", range_end=text("z"))) == 6
+        with RawClient(control_plane.nodes[0].port) as plain:
             assert ask(plain, "/health").status == 400
         port = free_port()
-        assert ctl(quorum.leader(), "member", "add", f"https://127.0.0.1:{port}").returncode == 0
-        quorum.nodes.append(TlsNode("core-3", free_port(), port,
-                                    {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
-        quorum.nodes[3].start()
-        wait_until(lambda: whole(quorum), 30, "the new member")
+        assert ctl(control_plane.leader(), "member", "add", f"https://127.0.0.1:{port}").returncode == 0
+        control_plane.nodes.append(TlsNode("core-3", free_port(), port,
+                                    {**control_plane.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
+        control_plane.nodes[3].start()
+        wait_until(lambda: whole(control_plane), 30, "the new member")
 
 
 @pytest.mark.slow
@@ -288,18 +288,18 @@ def test_a_wildcard_names_a_peer_only_if_this_node_has_it_too(name, accepted):
 
 @pytest.mark.slow
 def test_a_service_cannot_be_a_peer():
-    quorum = Quorum(3, TlsNode, tls="mutual")
-    for one in quorum.nodes:
+    control_plane = ControlPlane(3, TlsNode, tls="mutual")
+    for one in control_plane.nodes:
         one.own = ROOT.issue(one.node_name)
-    impostor = quorum.nodes.pop()
-    with running(quorum):
-        quorum.nodes.append(impostor)
+    impostor = control_plane.nodes.pop()
+    with running(control_plane):
+        control_plane.nodes.append(impostor)
         for own, mode, words in [(ROOT.issue(WEB.name, "127.0.0.1"), "mutual",
                                   ["neither this node's SPIFFE ID", "not valid for the server's name"]),
                                  (CORE, "off", ["the client sent plain text"])]:
             impostor.own, impostor.settings["tls"] = own, mode
             impostor.start()
-            wait_until(lambda: all(word in quorum.nodes[0].log(None) for word in words), 30, "refusals")
+            wait_until(lambda: all(word in control_plane.nodes[0].log(None) for word in words), 30, "refusals")
             assert [one.metric("outrider_control_peers_connected")
-                    for one in (quorum.nodes[0], impostor)] == [1, 0]
+                    for one in (control_plane.nodes[0], impostor)] == [1, 0]
             impostor.kill()

@@ -13,9 +13,9 @@ import pytest
 
 from harness.clock import DEADLINE
 from harness.control.coordination import ALL, KINDS, Stream, b64, compare, key, plain, put, under
-from harness.control.quorum import Stream as DuplexStream
+from harness.control.control_plane import Stream as DuplexStream
 from harness.sidecar import wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 pytestmark = pytest.mark.unsanitized
 
@@ -25,7 +25,7 @@ NO_KEY = "etcdserver: key is not provided"
 NO_LEASE = "etcdserver: requested lease not found"
 
 
-@pytest.fixture(scope="module", params=QUORUMS)
+@pytest.fixture(scope="module", params=CONTROL_PLANES)
 def cluster(request):
     kind = KINDS[request.param]
     with kind() as running:

@@ -16,7 +16,7 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import KINDS, b64, ctl, plain
 from harness.sidecar import run, wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.unsanitized
@@ -26,7 +26,7 @@ GROUPS = {"kv": ["get", "put", "create", "cas", "del", "compact"],
           "member": ["list", "add", "remove", "promote", "update"], "leadership": ["list", "transfer"]}
 
 
-@pytest.fixture(scope="module", params=QUORUMS)
+@pytest.fixture(scope="module", params=CONTROL_PLANES)
 def cluster(request):
     kind = KINDS[request.param]
     with kind() as running:

@@ -20,7 +20,7 @@ from etcd3 import etcdrpc
 from harness import free_port, node_environment
 from harness.clock import DEADLINE
 from harness.control.coordination import EtcdCluster, OutriderCluster, key
-from harness.control.quorum import QUORUM_SECRET, Quorum
+from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.sidecar import run, wait_until
 
 pytestmark = pytest.mark.needs("etcd", "etcdctl")
@@ -105,22 +105,22 @@ def test_credentials_protect_nothing_and_the_log_says_so_once():
 def test_the_secret_is_a_password_as_at_an_etcd_with_users(tmp_path):
     def session(server):
         seen = []
-        for user in ([], ["--user", "root:wrong"], ["--user", f"root:{QUORUM_SECRET}"]):
+        for user in ([], ["--user", "root:wrong"], ["--user", f"root:{CONTROL_SECRET}"]):
             for line in ("put a b", "get a", "del b", "lock door echo inside"):
                 done = subprocess.run(command(server.endpoints, *user, *line.split()), text=True,
                                       env={"PATH": os.environ["PATH"]}, capture_output=True, timeout=DEADLINE)
                 seen.append((done.returncode, done.stdout, re.findall("^Error: .*", done.stderr, re.M)))
         return seen
 
-    with EtcdCluster(1) as theirs, OutriderCluster(1, QUORUM_SECRET) as ours:
-        etcdctl(theirs.endpoints, "user", "add", "root", "--new-user-password", QUORUM_SECRET)
+    with EtcdCluster(1) as theirs, OutriderCluster(1, CONTROL_SECRET) as ours:
+        etcdctl(theirs.endpoints, "user", "add", "root", "--new-user-password", CONTROL_SECRET)
         etcdctl(theirs.endpoints, "auth", "enable")
         assert session(ours) == session(theirs)
         assert "m0" in etcdctl(ours.endpoints, "member", "list")
-        etcdctl(ours.endpoints, "--user", f"ann:{QUORUM_SECRET}", "snapshot", "save", tmp_path / "backup")
+        etcdctl(ours.endpoints, "--user", f"ann:{CONTROL_SECRET}", "snapshot", "save", tmp_path / "backup")
         with etcd3.client("127.0.0.1", ours.ports[0], grpc_options=[("grpc.enable_http_proxy", 0)]) as client:
             token = etcdrpc.AuthStub(client.channel).Authenticate(
-                etcdrpc.AuthenticateRequest(name="ann", password=QUORUM_SECRET), DEADLINE).token
+                etcdrpc.AuthenticateRequest(name="ann", password=CONTROL_SECRET), DEADLINE).token
             watch = etcdrpc.WatchStub(client.channel).Watch
             create = [etcdrpc.WatchRequest(create_request={"key": b"a"})]
             assert next(watch(iter(create), DEADLINE, [("token", token)])).created
@@ -145,9 +145,9 @@ def test_one_connection_carries_more_watch_streams_than_a_proxy_allows(cluster):
 
 
 def test_watches_and_calls_above_their_bounds_are_refused():
-    too_many, quorum = "etcdserver: too many requests", Quorum(1, max_watchers=20, max_connections=16)
+    too_many, control_plane = "etcdserver: too many requests", ControlPlane(1, max_watchers=20, max_connections=16)
     try:
-        node = quorum.start().nodes[0]
+        node = control_plane.start().nodes[0]
         with channel(node) as one, channel(node, ("grpc.use_local_subchannel_pool", 1)) as other:
             streams, responses = many_watches(one, 810)
             assert sorted(each.cancel_reason for each in responses) == [""] * 20 + [too_many] * 790
@@ -157,7 +157,7 @@ def test_watches_and_calls_above_their_bounds_are_refused():
             streams.pop().cancel()
             wait_until(lambda: put().code() == Code.OK, DEADLINE, "room for a call")
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def test_etcdctl_keeps_leases_and_locks(cluster):

@@ -9,7 +9,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from harness.clock import DEADLINE
 from harness.control.coordination import EtcdCluster, OutriderCluster, key, plain, under
 from harness.sidecar import wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 pytestmark = pytest.mark.realtime
 
@@ -89,7 +89,7 @@ def ours():
             member.stop()
 
 
-@pytest.fixture(scope="module", params=QUORUMS)
+@pytest.fixture(scope="module", params=CONTROL_PLANES)
 def either(request):
     if request.param == "outrider":
         yield request.getfixturevalue("ours")

@@ -1,4 +1,4 @@
-"""Tests the simulated disk that quorum_view.py gives to nodes. Its model must match the real files,
+"""Tests the simulated disk that control_view.py gives to nodes. Its model must match the real files,
 and synced data must survive a power loss."""
 import errno
 import random
@@ -7,8 +7,8 @@ import subprocess
 import pytest
 
 from harness import free_port
-from harness.control.quorum import Refused
-from harness.control.quorum_torture import Node
+from harness.control.control_plane import Refused
+from harness.control.control_torture import Node
 from harness.faults.faulty_disk import RECORD, VirtualDisk
 from harness.sidecar import wait_until
 

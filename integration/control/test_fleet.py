@@ -10,13 +10,13 @@ from harness.clock import DEADLINE
 from harness.control.coordination import KINDS, b64, ctl, key
 from harness.control.service import POLL_INTERVAL, says
 from harness.sidecar import app, cluster, request_bytes, route, wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 HOSTILE = "\x1b[2J\x07\r\x7f\x9b\u202e\u2066"
 
 
 def shown(service, *words):
-    done = ctl(service.quorum, *words)
+    done = ctl(service.control_plane, *words)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -30,11 +30,11 @@ def until(service, condition, what):
 
 
 def report_writes(service, name):
-    return int(service.quorum.ok("/v3/kv/range", key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
+    return int(service.control_plane.ok("/v3/kv/range", key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", QUORUMS)
+@pytest.mark.parametrize("kind", CONTROL_PLANES)
 def test_a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     killed, drained, slow = service.start()
     slow.end()
@@ -107,7 +107,7 @@ def test_a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
     assert report_writes(service, one.member) - before <= (clock.now() - began) / 5 + 1
     command = service.apply(says("one"), "--now")
     while command.alive():
-        service.quorum.put("outrider/reports/ledger/busy", "{}")
+        service.control_plane.put("outrider/reports/ledger/busy", "{}")
     command.ends(0)
 
 
@@ -117,10 +117,10 @@ def test_an_idle_sidecar_writes_nothing(service):
     # Wait until the report has no alerts. A slow start leaves one there for 5 s.
     until(service, lambda found: service.keys("seen") and "alerts" not in service.keys("reports")[one.member],
           "its last write")
-    before = service.quorum.revision()
+    before = service.control_plane.revision()
     clock.sleep(12)
     # On an overloaded machine, the sidecar may lose its lease and register again, which is a write.
-    assert service.quorum.revision() == before or "the registration has ended" in one.log(None)
+    assert service.control_plane.revision() == before or "the registration has ended" in one.log(None)
 
 
 def test_hostile_text_is_escaped_for_the_terminal(service):
@@ -130,12 +130,12 @@ def test_hostile_text_is_escaped_for_the_terminal(service):
         "registry/ledger/": {"address": text, "ready": True}, "seen/ledger/gone": {"address": text},
         "reports/ledger/": {"outrider": text, "why": [text], "leads": [text], "alerts": [alert] * 50}}
     for name, value in values.items():
-        service.quorum.ok("/v3/kv/put", {"key": b64(f"outrider/{name}".encode() + b"\xff" + text.encode()),
+        service.control_plane.ok("/v3/kv/put", {"key": b64(f"outrider/{name}".encode() + b"\xff" + text.encode()),
                                          "value": b64(json.dumps(value))})
-    service.quorum.put("outrider/registry/ledger/broken", "[" * 100_000)
-    service.quorum.put("outrider/rollouts/ledger/next",
+    service.control_plane.put("outrider/registry/ledger/broken", "[" * 100_000)
+    service.control_plane.put("outrider/rollouts/ledger/next",
                        json.dumps({"version": 1, "by": text, "canaries": [text]}))
-    service.quorum.put("outrider/versions/ledger/1",
+    service.control_plane.put("outrider/versions/ledger/1",
                        json.dumps({"by": text, "at": text, "result": text, "text": HOSTILE}))
     for words in ["fleet"], *(["rollout", *more, "--service", "ledger"]
                               for more in (["status"], ["history"], ["history", "1"])):
@@ -147,19 +147,19 @@ def test_hostile_text_is_escaped_for_the_terminal(service):
 
 
 def test_a_dead_voter_is_named():
-    with KINDS["outrider"](3) as quorum:
-        quorum.kill(0)
-        wait_until(lambda: "voting control-plane node m0 is down" in ctl(quorum, "fleet").stdout, DEADLINE,
+    with KINDS["outrider"](3) as control_plane:
+        control_plane.kill(0)
+        wait_until(lambda: "voting control-plane node m0 is down" in ctl(control_plane, "fleet").stdout, DEADLINE,
                    "the voter", 0.5)
 
 
 def test_an_empty_fleet_and_wrong_usage():
-    with KINDS["outrider"](1) as quorum:
-        assert "no sidecar is registered" in ctl(quorum, "fleet").stdout
-        assert json.loads(ctl(quorum, "fleet", "--json").stdout)["services"] == []
-        unknown = ctl(quorum, "fleet", "ledger")
+    with KINDS["outrider"](1) as control_plane:
+        assert "no sidecar is registered" in ctl(control_plane, "fleet").stdout
+        assert json.loads(ctl(control_plane, "fleet", "--json").stdout)["services"] == []
+        unknown = ctl(control_plane, "fleet", "ledger")
         assert unknown.returncode == 1 and "no service named ledger" in unknown.stderr
-        assert ctl(quorum, "fleet", "a/b").returncode == 2
-        quorum.put("mine/registry/ledger/a", "{}")
-        assert "has not reported its status" in ctl(quorum, "fleet", "--prefix", "mine/").stdout
-        assert ctl(quorum, "fleet", "--timeout", "1s", endpoints=f"127.0.0.1:{free_port()}").returncode == 1
+        assert ctl(control_plane, "fleet", "a/b").returncode == 2
+        control_plane.put("mine/registry/ledger/a", "{}")
+        assert "has not reported its status" in ctl(control_plane, "fleet", "--prefix", "mine/").stdout
+        assert ctl(control_plane, "fleet", "--timeout", "1s", endpoints=f"127.0.0.1:{free_port()}").returncode == 1

@@ -6,7 +6,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum, text
+from harness.control.control_plane import ControlPlane, text
 from harness.monitoring.browser import MISSING, Browser
 from harness.monitoring.on_call import EVIL, register
 from harness.sidecar import wait_until
@@ -30,14 +30,14 @@ def browser():
 
 @pytest.fixture
 def node():
-    quorum = Quorum(1)
+    control_plane = ControlPlane(1)
     try:
-        one, = quorum.start().nodes
+        one, = control_plane.start().nodes
         wait_until(lambda: one.get("/ready")[0] == 200, DEADLINE, "the node")
         one.url = f"http://localhost:{one.port}/"
         yield one
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def says(browser, headline):

@@ -9,7 +9,7 @@ from harness.clock import DEADLINE
 from harness.control.coordination import KINDS, ctl, put
 from harness.control.service import POLL_INTERVAL, Service
 from harness.sidecar import wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
@@ -18,7 +18,7 @@ ALERT = "Route inbound/payments: 1234 of 5678 requests failed in the last minute
 
 
 @pytest.mark.parametrize("alerts", [0, 10])
-@pytest.mark.parametrize("kind", QUORUMS)
+@pytest.mark.parametrize("kind", CONTROL_PLANES)
 def test_3000_sidecars_are_shown_in_a_second(kind, alerts, capsys):
     """The test simulates the sidecars by copying one real sidecar's keys in the control plane."""
     with Service(KINDS[kind](1)) as service:
@@ -28,14 +28,14 @@ def test_3000_sidecars_are_shown_in_a_second(kind, alerts, capsys):
         values["reports"]["alerts"] = [{"id": f"failures {number}", "failing": True, "what": ALERT}
                                        for number in range(alerts)]
         for first in range(0, SIDECARS, 40):
-            service.quorum.ok("/v3/kv/txn", {"success": [
+            service.control_plane.ok("/v3/kv/txn", {"success": [
                 {"request_put": put(f"outrider/{directory}/shop-{number % 30}/pod-{number}", json.dumps(value))}
                 for number in range(first, first + 40) for directory, value in values.items()]})
         for words in [], ["--json"]:
             times = []
             for _ in range(5):
                 began = clock.now()
-                done = ctl(service.quorum, "fleet", *words)
+                done = ctl(service.control_plane, "fleet", *words)
                 times.append(clock.now() - began)
                 assert done.stdout.count("pod-") == SIDECARS, done.stderr
             median = sorted(times)[2]
@@ -53,9 +53,9 @@ def test_an_idle_sidecar_calls_the_control_plane_once_in_three_seconds(capsys):
             return sum(relay.requests for one in sidecars for relay in one.relays)
 
         clock.sleep(5)
-        before, revision = calls(), service.quorum.revision()
+        before, revision = calls(), service.control_plane.revision()
         clock.sleep(seconds)
-        each, writes = (calls() - before) / len(sidecars), service.quorum.revision() - revision
+        each, writes = (calls() - before) / len(sidecars), service.control_plane.revision() - revision
     with capsys.disabled():
         print(f"\nan idle sidecar in {seconds} s: {each:.1f} calls, {writes} writes")
     # The measurement period may include one extra renewal and one extra check of the watch.

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum
+from harness.control.control_plane import ControlPlane
 from harness.monitoring.on_call import EVIL, NodeWithAdmin, register
 from harness.protocols.pki import DOMAIN, ROOT, WEB, client_context, tls_section
 from harness.sidecar import Sidecar, cluster, namespace_or_skip, route, run, wait_until
@@ -21,17 +21,17 @@ PATHS = ["/", "/fleet", "/fleet.json"]
 
 @contextlib.contextmanager
 def running(count=1, kind=NodeWithAdmin, **settings):
-    quorum = Quorum(count, kind, **settings)
+    control_plane = ControlPlane(count, kind, **settings)
     try:
-        yield quorum.start()
+        yield control_plane.start()
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 @pytest.fixture(scope="module")
 def node():
-    with running() as quorum:
-        one, = quorum.nodes
+    with running() as control_plane:
+        one, = control_plane.nodes
         register(one, "aaa", ["fine-0"], leads=["books"])
         register(one, "mmm", ["warned-0"], alerts=[{"id": "x", "what": EVIL + "y" * 5000}])
         register(one, "zzz", ["a-fine"])
@@ -116,8 +116,8 @@ def test_only_loopback_of_either_family_is_admitted():
     namespace = namespace_or_skip(addresses=["10.1.2.3"])
     with contextlib.closing(namespace), namespace.entered():
         subprocess.run(["ip", "addr", "add", "fd00::3/128", "dev", "lo", "nodad"], check=True)
-        with running(kind=OnAllAddresses) as quorum:
-            port = quorum.nodes[0].admin_port
+        with running(kind=OnAllAddresses) as control_plane:
+            port = control_plane.nodes[0].admin_port
             for path in PATHS:
                 for host, status in ("127.0.0.1", 200), ("::1", 200), ("10.1.2.3", 403), ("fd00::3", 403):
                     assert get(port, path, host, {"Host": "localhost"}).status == status, (path, host)
@@ -138,8 +138,8 @@ def test_mutual_tls_still_guards_the_api_port():
             return http.client.HTTPSConnection(self.host, self.port, timeout=timeout,
                                                context=client_context(WEB))
 
-    with running(kind=WithTls, tls="mutual") as quorum:
-        one, = quorum.nodes
+    with running(kind=WithTls, tls="mutual") as control_plane:
+        one, = control_plane.nodes
         assert get(one.port, context=client_context(WEB)).status == 200 == get(one.admin_port).status
         with pytest.raises(OSError):
             get(one.port, context=client_context())
@@ -147,8 +147,8 @@ def test_mutual_tls_still_guards_the_api_port():
 
 @pytest.mark.slow
 def test_dead_voter_and_lost_leader_are_reported_unhealthy():
-    with running(3) as quorum:
-        leader, followers = quorum.leader(), quorum.followers()
+    with running(3) as control_plane:
+        leader, followers = control_plane.leader(), control_plane.followers()
         register(leader, "shop", ["shop-0"])
         wait_until(lambda: headline(leader) == "All is well", DEADLINE, "all being well", 0.1)
         followers[0].kill()
@@ -162,8 +162,8 @@ def test_dead_voter_and_lost_leader_are_reported_unhealthy():
 
 
 def test_clients_that_crowd_or_leave_and_a_stop_during_a_build():
-    with running() as quorum:
-        one, = quorum.nodes
+    with running() as control_plane:
+        one, = control_plane.nodes
         register(one, "shop", [f"shop-{number}" for number in range(200)])
 
         def request():

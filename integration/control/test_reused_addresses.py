@@ -48,13 +48,13 @@ def callee(service, port, more="", inbound=None, **keys):
 
 class Fleet:
     def __init__(self, stack):
-        self.quorum = stack.enter_context(OutriderCluster(size=1))
+        self.control_plane = stack.enter_context(OutriderCluster(size=1))
         self.ledger_app, self.mail_app = (stack.enter_context(app(script=echo)) for _ in range(2))
         self.ledger = stack.enter_context(callee("ledger", self.ledger_app.port))
         self.mail = stack.enter_context(callee("mail", self.mail_app.port))
 
     def register(self, prefix, port):
-        self.quorum.put(f"{prefix}registry/ledger/at-{port}",
+        self.control_plane.put(f"{prefix}registry/ledger/at-{port}",
                         json.dumps({"process": str(port), "address": f"127.0.0.1:{port}", "ready": True}))
 
     @contextlib.contextmanager
@@ -67,7 +67,7 @@ class Fleet:
             self.register(prefix, port)
         keys = {"balance": "round-robin", "limits": {"hold": "0s"}, **keys}
         with Sidecar(toml_table("[node]", {"service": "shop"}) + tls_section(WEB.directory) + more
-                     + toml_table("[control]", {"endpoints": [self.quorum.endpoints], "prefix": prefix})
+                     + toml_table("[control]", {"endpoints": [self.control_plane.endpoints], "prefix": prefix})
                      + route(**{"cluster": "ledger", **(routed or {})})
                      + cluster("ledger", discover="registry:ledger", **keys)) as shop:
             if itself:

@@ -41,7 +41,7 @@ def restart_without_the_variable(sidecar):
 def test_local_config_is_served_after_30_s_without_control_plane_or_stored_version(service):
     damaged, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
-    service.quorum.members[0].kill()
+    service.control_plane.members[0].kill()
     damaged.kill()
     for path in damaged.state.glob("version.*"):
         path.write_text(says("damaged"))
@@ -55,7 +55,7 @@ def test_local_config_is_served_after_30_s_without_control_plane_or_stored_versi
     gets_ready(fresh)
     assert "started without the control plane and serves its local config file" in alerts(fresh)
     assert is_suspended(damaged)
-    service.quorum.restart(0)
+    service.control_plane.restart(0)
     service.sidecars.append(fresh)
     service.all_say("one")
     assert "without the control plane" not in alerts(fresh)
@@ -64,7 +64,7 @@ def test_local_config_is_served_after_30_s_without_control_plane_or_stored_versi
 def test_a_damaged_current_key_is_not_taken_for_version_0(service):
     old, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
-    service.quorum.put("outrider/rollouts/ledger/current", "garbage")
+    service.control_plane.put("outrider/rollouts/ledger/current", "garbage")
     fresh = service.new("fresh").start()
     assert is_suspended(fresh) and "`current` is damaged" in fresh.page("/ready")[1] and old.word() == "one"
     assert "ledger: the key `current` is damaged" in service.ctl("status").ends(0)
@@ -78,7 +78,7 @@ def test_yes_vote_with_unknown_outcome_delays_startup(service):
     service.start(size=2)
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
-    service.quorum.members[0].kill()
+    service.control_plane.members[0].kill()
     other = next(one for one in service.sidecars if one is not canary)
     other.kill()
     began = clock.now()
@@ -99,7 +99,7 @@ def test_a_killed_sidecar_serves_the_current_version_also_without_the_control_pl
     service.apply(says("three"), "--now").ends(0)
     canary.kill()
     assert canary.start().word() == "three"
-    service.quorum.members[0].kill()
+    service.control_plane.members[0].kill()
     canary.kill()
     assert canary.start().word() == "three"
     gets_ready(canary)
@@ -124,7 +124,7 @@ def test_a_sidecar_that_cannot_start_with_its_version_is_suspended_until_a_new_o
     service.registered(ready=False)
     assert not service.keys("registry")[one.member]["ready"]
     service.ctl("status").ends(0, " none ", "rejects version 1")
-    assert " none " in run("ctl", "--endpoints", service.quorum.endpoints, "fleet").stdout
+    assert " none " in run("ctl", "--endpoints", service.control_plane.endpoints, "fleet").stdout
     assert one.reload()[0] == 200 and is_suspended(one)
     (service.apply(says("own"), "--now") if cure == "apply" else service.ctl("undo", "--to", 0)).ends(0)
     gets_ready(one)
@@ -142,7 +142,7 @@ def test_after_the_last_step_of_a_restore_a_new_sidecar_gets_the_present_version
     (command,) = Section("control-plane-backup", "After a restore").commands
     file = service.directory / "sidecar.toml"
     file.write_text(says("present"))
-    done = run(*command.replace(file.name, str(file)).split()[1:], "--endpoints", service.quorum.endpoints)
+    done = run(*command.replace(file.name, str(file)).split()[1:], "--endpoints", service.control_plane.endpoints)
     assert done.returncode == 0, done.stdout + done.stderr
     assert service.new("fresh").start().word() == "present"
 

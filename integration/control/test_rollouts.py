@@ -30,7 +30,7 @@ from harness.control.service import POLL_INTERVAL, Service, says
 from harness.faults import links
 from harness.protocols.dns_server import DnsServer
 from harness.sidecar import cluster, namespace_or_skip, route, run, wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 LONG = "OUTRIDER_LONG" in os.environ
 STORE = '[store.keys]\nkind = "memory"\n'
@@ -38,7 +38,7 @@ KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store"
 CALLER = route(cluster="ledger") + cluster("ledger", discover="registry:ledger", limits={"hold": "0s"})
 
 
-@pytest.fixture(params=QUORUMS)
+@pytest.fixture(params=CONTROL_PLANES)
 def kind(request):
     return request.param
 
@@ -119,12 +119,12 @@ def test_all_sidecars_go_on_without_the_control_plane(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
-    service.quorum.members[0].kill()
+    service.control_plane.members[0].kill()
     command.ends(1, "undone")
     service.all_say("one")
     assert "outrider_control_connected 0" in canary.page("/metrics")[1]
     assert "This sidecar cannot reach the control plane" in canary.page("/overview")[1]
-    service.quorum.restart(0)
+    service.control_plane.restart(0)
     service.registered()
     assert canary.word() == "one", "the quorum still has `next`, and the canary stays back"
     canary.end()
@@ -186,11 +186,11 @@ def test_expired_registrations_never_empty_a_cluster(service):
 
 @pytest.mark.slow
 def test_a_frozen_control_plane_expires_no_registration(service):
-    if service.quorum.kind == "etcd":
+    if service.control_plane.kind == "etcd":
         pytest.skip(not_applicable("etcd gives no time back"))
     service.start()
-    service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
-    service.quorum.members[0].signal(signal.SIGSTOP)
+    service.control_plane.put("idle", "x", lease=service.control_plane.ok("/v3/lease/grant", {"TTL": 9})["ID"])
+    service.control_plane.members[0].signal(signal.SIGSTOP)
     # Routing to a closed port makes one sidecar unready. Its attempt to report that fails, so losing its
     # lease is its second failure.
     writer = service.sidecars[0]
@@ -199,9 +199,9 @@ def test_a_frozen_control_plane_expires_no_registration(service):
     for sidecar in service.sidecars:
         sidecar.wait_for_log("the registration has ended")
     clock.sleep(3)  # by then, all leases are past their TTL
-    service.quorum.members[0].signal(signal.SIGCONT)
-    service.quorum.put("behind the expiries")
-    assert service.quorum.get("idle") == "x" and len(service.keys("registry")) == service.size
+    service.control_plane.members[0].signal(signal.SIGCONT)
+    service.control_plane.put("behind the expiries")
+    assert service.control_plane.get("idle") == "x" and len(service.keys("registry")) == service.size
     writer.routes = says("own")
     assert writer.reload()[0] == 200
     service.registered()
@@ -212,9 +212,9 @@ def test_a_frozen_control_plane_expires_no_registration(service):
 def test_a_frozen_node_silences_no_sidecar(service):
     relays = service.start()[0].relays
     used = max(range(3), key=lambda index: relays[index].requests)
-    service.quorum.members[used].signal(signal.SIGSTOP)
-    other = service.quorum.members[used - 1]
-    wait_until(lambda: service.quorum.serves(other), DEADLINE, "a leader", POLL_INTERVAL)
+    service.control_plane.members[used].signal(signal.SIGSTOP)
+    other = service.control_plane.members[used - 1]
+    wait_until(lambda: service.control_plane.serves(other), DEADLINE, "a leader", POLL_INTERVAL)
     service.apply(says("one"), "--now").ends(0, f"{service.size} of {service.size}")
 
 
@@ -334,7 +334,7 @@ def test_invalid_versions_change_nothing(service):
     assert service.keys("rollouts") == {} and "outrider_config_generation 1\n" in first.page("/metrics")[1]
     for junk in ("\xff[", '{"version":-1,"canaries":7}', '{"version":1,"sha256":"../../x"}'):
         for name in ("next", "current"):
-            service.quorum.put(f"outrider/rollouts/ledger/{name}", junk)
+            service.control_plane.put(f"outrider/rollouts/ledger/{name}", junk)
     first.wait_for_log("SHA-256")
     assert set(service.words()) == {"own"}
     service.ctl("undo", "--to", 0).ends(0)
@@ -398,7 +398,7 @@ def test_single_replica_skips_the_canary_phase_and_history_is_bounded(service):
     service.start(size=1)
     service.apply(says("one")).ends(0, "try     skipped", "1 sidecar serves")
     for number in range(2, 30):
-        service.quorum.put(f"outrider/versions/ledger/{number}", "{}")
+        service.control_plane.put(f"outrider/versions/ledger/{number}", "{}")
     service.apply(KEYED).ends(1)
     assert sorted(map(int, service.keys("versions"))) == [1, *range(11, 31)]
 
@@ -446,13 +446,13 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
         clock.sleep(rng.uniform(0, 0.3))  # pick a random point in the rollout
         victim, node = rng.choice(sidecars), rng.randrange(3)
         rng.choice((victim.kill, victim.end, lambda one=victim: one.signal(signal.SIGHUP),
-                    service.quorum.members[node].kill))()
+                    service.control_plane.members[node].kill))()
         clock.sleep(rng.uniform(0, 0.1))
         command.signal(rng.choice((signal.SIGKILL, signal.SIGINT)))
         if not victim.alive():
             victim.start()
-        if not service.quorum.members[node].alive():
-            service.quorum.restart(node)
+        if not service.control_plane.members[node].alive():
+            service.control_plane.restart(node)
         code, output = command.wait(DEADLINE), command.log()
         # An interrupt between the commit and the last sidecar's switch ends the command with `partial`.
         is_partial = code == 3 and "\npartial " in output
@@ -486,7 +486,7 @@ def test_many_sidecars_start_at_once_and_take_a_version(scale):
     count = 2000 if LONG else 100
 
     async def gather(service):
-        crowd = Crowd(service.quorum.ports)
+        crowd = Crowd(service.control_plane.ports)
         await asyncio.wait_for(crowd.start(count), DEADLINE)
         await asyncio.to_thread(service.apply(says("one"), "--now").ends, 0,
                                 f"{count:,} sidecars serve version 1")

@@ -139,7 +139,7 @@ def test_no_secret_reaches_the_control_plane_or_a_message(service):
     assert sidecar.fetch("/", sidecar.port)[0] >= 500
     wait_until(lambda: "${SECRET}" in str(service.keys("reports")["ledger-0"].get("alerts")), DEADLINE,
                "an alert about the route", POLL_INTERVAL)
-    keys = service.quorum.ok("/v3/kv/range", under("outrider/"))["kvs"]
+    keys = service.control_plane.ok("/v3/kv/range", under("outrider/"))["kvs"]
     stored = "".join(plain(kv["value"]) for kv in keys)
     assert not [secret for secret in ("hunter2", "sesame") if secret in said + stored]
 

@@ -18,7 +18,7 @@ from harness.control.gossip_group import KEY
 from harness.control.service import POLL_INTERVAL, Service, SigningKey, says
 from harness.faults import links
 from harness.sidecar import listener, run, wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 ROOT = pathlib.Path(__file__).parents[2]
 NOT_SIGNED = "not signed by any key in control.rollout_keys"
@@ -93,7 +93,7 @@ def test_gossip_carries_commits_and_rollbacks_but_not_canary_versions(service, k
     trial.ends(1)
     service.all_say("one")
 
-    service.quorum.members[0].kill()
+    service.control_plane.members[0].kill()
     for sidecar in service.sidecars:
         sidecar.end()
     assert "version 4" not in far.log(None)
@@ -113,7 +113,7 @@ def test_a_cut_off_sidecar_without_keys_is_named(service, key, signs):
     else:
         service.apply(says("one"), "--now").ends(3, warning, "partial 1 sidecar serves", "but not ledger-1")
     service.ctl("status").ends(0, warning)
-    assert warning in run("ctl", "--endpoints", service.quorum.endpoints, "fleet").stdout
+    assert warning in run("ctl", "--endpoints", service.control_plane.endpoints, "fleet").stdout
     assert far.view()["serves"] == 0
     service.heal()
     until(lambda: not reported(service), "the end of the report")
@@ -132,7 +132,7 @@ def test_keys_are_added_and_changed_on_a_running_service(service, key, tmp_path)
     recipe, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/signed-versions.md").read_text(), re.S)
     subprocess.run(["sh", "-ec", recipe], cwd=tmp_path, check=True, timeout=DEADLINE,
                    env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
-                        "OUTRIDER_ENDPOINTS": service.quorum.endpoints})
+                        "OUTRIDER_ENDPOINTS": service.control_plane.endpoints})
     old = (tmp_path / "rollout.pub").read_text().strip()
     for keys in ([old], [old, key.public]):
         trust(first, *keys)
@@ -149,14 +149,14 @@ def test_keys_are_added_and_changed_on_a_running_service(service, key, tmp_path)
     assert newcomer_says(key.public) == "one"
 
 
-@pytest.mark.parametrize("kind", QUORUMS)
+@pytest.mark.parametrize("kind", CONTROL_PLANES)
 def test_unsigned_version_is_not_served_until_a_signed_one_replaces_it(service, key):
     first = add(service, key.public, gossip=False)
     service.apply(says("one"), "--now", *key.option).ends(0)
     forged = {**service.keys("rollouts")["current"], "version": 2, "result": "in use", "text": says("evil"),
               "sha256": hashlib.sha256(says("evil").encode()).hexdigest()}
     for name in ("versions/ledger/2", "rollouts/ledger/current"):
-        service.quorum.put("outrider/" + name, json.dumps(forged))
+        service.control_plane.put("outrider/" + name, json.dumps(forged))
     until(lambda: "has no trusted signature" in alerts(first), "the alert")
     service.ctl("status").ends(0, NOT_SIGNED)
     fresh = add(service, key.public, gossip=False)
@@ -196,7 +196,7 @@ def attack(service, key):
             other.all_sidecars += service.all_sidecars
             evil = add(other, signer.public, gossip=False, control=f'prefix = "{prefix}"\n')
             other.all_sidecars = [evil]
-            other.quorum.put(f"{prefix}versions/ledger/{number}", "{}")
+            other.control_plane.put(f"{prefix}versions/ledger/{number}", "{}")
             other.apply(says("evil"), "--now", "--prefix", prefix, *signer.option).ends(0)
             evil.end()
             evil.node += toml_table("[gossip]", {"listen": evil.gossip_at, "keys": [KEY],

@@ -8,7 +8,7 @@ import pytest
 
 from harness import free_port
 from harness.control.coordination import ALL, EtcdCluster, OutriderCluster, ctl, key
-from harness.control.quorum import Quorum, ctl_at, proposed_revision
+from harness.control.control_plane import ControlPlane, ctl_at, proposed_revision
 from harness.faults.far_link import BreakableLink
 from harness.leadership.ledger_group import Group, append, settle
 from harness.sidecar import wait_until
@@ -118,7 +118,7 @@ def test_snapshot_save_discards_the_backup_of_a_foreign_node(stack, tmp_path):
 def test_group_never_uses_a_foreign_node_and_reports_it(planes, stack):
     ours, foreign = planes
     control = Endpoints(stack, ours.ports[0])
-    with Group(quorum=control, hold="30s") as group:
+    with Group(control_plane=control, hold="30s") as group:
         settle(group)
         control.addresses[0].pass_to(foreign.ports[0])
         for sidecar in group.sidecars:
@@ -143,11 +143,11 @@ def test_group_never_uses_a_foreign_node_and_reports_it(planes, stack):
 @pytest.mark.slow
 @pytest.mark.parametrize("machines", [1, 3])
 def test_sidecars_follow_a_restore(stack, tmp_path, machines):
-    quorum = Quorum(1).start()
-    stack.callback(quorum.stop)
-    (node,) = quorum.nodes
+    control_plane = ControlPlane(1).start()
+    stack.callback(control_plane.stop)
+    (node,) = control_plane.nodes
     control = Endpoints(stack, node.port)
-    with Group(quorum=control) as group:
+    with Group(control_plane=control) as group:
         settle(group)
         backup = tmp_path / "backup"
         assert ctl_at([node], "snapshot", "save", backup).returncode == 0

@@ -13,13 +13,13 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, wait_until
-from harness.tiers import QUORUMS
+from harness.tiers import CONTROL_PLANES
 
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store": "keys"}) + cluster("app", 9)
 
 
-@pytest.fixture(params=QUORUMS)
+@pytest.fixture(params=CONTROL_PLANES)
 def kind(request):
     return request.param
 
@@ -46,12 +46,12 @@ def test_rollback_cannot_be_blocked(service):
     dead.kill()
     picky = service.new("picky").start()
     wait_until(lambda: "picky" in service.keys("registry"), DEADLINE, "its registration", POLL_INTERVAL)
-    lease = service.quorum.ok("/v3/lease/grant", {"TTL": 600})["ID"]
-    service.quorum.put("outrider/registry/ledger/liar", "{}", lease=lease)
-    service.quorum.put("outrider/reports/ledger/liar",
+    lease = service.control_plane.ok("/v3/lease/grant", {"TTL": 600})["ID"]
+    service.control_plane.put("outrider/registry/ledger/liar", "{}", lease=lease)
+    service.control_plane.put("outrider/reports/ledger/liar",
                        json.dumps({"serves": 2**53 - 1, "checked": 2**53 - 2, "why": ["no"]}), lease=lease)
-    service.quorum.put(f"outrider/registry/ledger/{alive.member}", '{"process":"false"}')
-    service.quorum.put("outrider/rollouts/ledger/next", "[garbage")
+    service.control_plane.put(f"outrider/registry/ledger/{alive.member}", '{"process":"false"}')
+    service.control_plane.put("outrider/rollouts/ledger/next", "[garbage")
     service.registered()
     service.ctl("undo").ends(0, "liar", "picky", "not on version 3")
     service.all_say("good")
@@ -63,8 +63,8 @@ def test_wrong_version_number_in_sidecars_does_not_block_rollouts(service):
     service.start(size=1)
     service.apply(says("one")).ends(0)
     huge = 2**53 - 1
-    service.quorum.put(f"outrider/versions/ledger/{huge}", json.dumps(service.keys("versions")["1"]))
-    service.quorum.put("outrider/rollouts/ledger/current",
+    service.control_plane.put(f"outrider/versions/ledger/{huge}", json.dumps(service.keys("versions")["1"]))
+    service.control_plane.put("outrider/rollouts/ledger/current",
                        json.dumps({**service.keys("rollouts")["current"], "version": huge}))
     settled(service)
     service.apply(says("two")).ends(0, "1 sidecar serves version 2")

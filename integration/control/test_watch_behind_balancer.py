@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from harness.built import PROGRAM
-from harness.control.quorum_torture import RelayedQuorum
+from harness.control.control_torture import RelayedControlPlane
 from harness.control.service import Command, Relay
 from harness.sidecar import wait_until
 
@@ -17,10 +17,10 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("fault", ["cut off", "frozen"])
 def test_a_watch_leaves_a_failed_node(fault):
     with contextlib.ExitStack() as stack:
-        quorum = RelayedQuorum().start()
-        stack.callback(quorum.relay.close)
-        stack.callback(quorum.stop)
-        good, bad = quorum.leader(), quorum.followers()[0]
+        control_plane = RelayedControlPlane().start()
+        stack.callback(control_plane.relay.close)
+        stack.callback(control_plane.stop)
+        good, bad = control_plane.leader(), control_plane.followers()[0]
         passing = threading.Event()
         passing.set()
         balancer = Relay("127.0.0.1", bad.port, passing)
@@ -38,7 +38,7 @@ def test_a_watch_leaves_a_failed_node(fault):
             bad.pause()
             stack.callback(bad.resume)
         else:
-            quorum.relay.isolate(bad.node_name)
+            control_plane.relay.isolate(bad.node_name)
         good.put("key", "later")
         output = watch.ends(0, "later")
         assert fault == "frozen" or "no leader" in output

@@ -4,16 +4,16 @@ import json
 
 import pytest
 
-from harness.control.quorum import Quorum, text
+from harness.control.control_plane import ControlPlane, text
 
 VALUE = "x" * 500_000
 
 
 @pytest.fixture(scope="module")
 def node():
-    quorum = Quorum(count=1).start()
-    yield quorum.nodes[0]
-    quorum.stop()
+    control_plane = ControlPlane(count=1).start()
+    yield control_plane.nodes[0]
+    control_plane.stop()
 
 
 def fill(node, key, count):

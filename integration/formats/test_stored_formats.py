@@ -28,7 +28,7 @@ import pytest
 from harness import clock, free_port
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster, plain, under
-from harness.control.quorum import ControlNode, Quorum, ctl_at, text
+from harness.control.control_plane import ControlNode, ControlPlane, ctl_at, text
 from harness.control.service import Service, SigningKey, says
 from harness.idempotency import postgres
 from harness.idempotency.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post,
@@ -152,7 +152,7 @@ def test_a_sidecar_serves_a_stored_version(stored, source):
         sidecar = sidecar_that_trusts(service, (stored / "rollout/public-key").read_text())
         if source == "quorum":
             for key, value in json.loads((stored / "rollout/keys").read_text()).items():
-                service.quorum.put(key, value)
+                service.control_plane.put(key, value)
         else:
             shutil.copytree(stored / "rollout/state", sidecar.state)
             sidecar.cut()
@@ -231,11 +231,11 @@ def write_packs(directory):
         save(store, directory / "packs")
 
 
-def write_quorum(directory):
+def write_control_plane(directory):
     """Writes a node's data. A temporary second node ensures that the data includes the `peers` file and a
     membership change."""
-    quorum = Quorum(2, snapshot_entries=100).start()
-    node, other = quorum.nodes
+    control_plane = ControlPlane(2, snapshot_entries=100).start()
+    node, other = control_plane.nodes
     node.call("/lease/grant", {"ID": LEASE, "TTL": 86400})
     node.put("leased", "x", lease=LEASE)
     assert ctl_at([node], "member", "remove", other.node_name).returncode == 0
@@ -251,8 +251,8 @@ def write_quorum(directory):
     assert ctl_at([node], "snapshot", "save", directory / "quorum-backup").returncode == 0
     node.stop_keeping_data()
     shutil.copytree(node.data, directory / "quorum")
-    (directory / "quorum-address").write_text(quorum.peers[node.node_name])
-    quorum.stop()
+    (directory / "quorum-address").write_text(control_plane.peers[node.node_name])
+    control_plane.stop()
 
 
 def write_rollout(directory):
@@ -263,7 +263,7 @@ def write_rollout(directory):
         service.registered()
         service.apply(says("rolled out"), "--now", "--by", "ann", *signing_key.option).ends(0)
         sidecar.end()
-        entries = service.quorum.ok("/v3/kv/range", under("outrider/"))["kvs"]
+        entries = service.control_plane.ok("/v3/kv/range", under("outrider/"))["kvs"]
         lasting = {plain(entry["key"]): plain(entry["value"]) for entry in entries if "lease" not in entry}
         (directory / "keys").write_text(json.dumps(lasting, indent=2))
         (directory / "public-key").write_text(signing_key.public)
@@ -282,7 +282,7 @@ def write(release):
         for kind in STORES:
             write_keys(kind, pathlib.Path(directory))
         write_packs(pathlib.Path(directory))
-        write_quorum(pathlib.Path(directory))
+        write_control_plane(pathlib.Path(directory))
         write_rollout(pathlib.Path(directory, "rollout"))
         with tarfile.open(HERE / f"{release}.tar.gz", "x:gz") as archive:
             archive.add(directory, ".", filter=without_owner)

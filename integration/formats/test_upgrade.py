@@ -23,7 +23,7 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster
 from harness.control.gossip_group import KEY, Member, agree, running
-from harness.control.quorum import QUORUM_SECRET, Quorum
+from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.control.rolling import RollingRestarts
 from harness.control.service import Service, SigningKey, says
 from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
@@ -211,27 +211,27 @@ def test_gossip_works_across_releases_with_a_trailing_newline_in_the_key():
 
 
 def test_control_plane_with_a_secret_stays_connected_during_an_upgrade():
-    quorum = Quorum(secret=QUORUM_SECRET)
-    for node in quorum.nodes:
+    control_plane = ControlPlane(secret=CONTROL_SECRET)
+    for node in control_plane.nodes:
         node.program = PREVIOUS
     try:
-        for node in quorum.start().nodes:
+        for node in control_plane.start().nodes:
             node.stop_keeping_data()
             node.program = PROGRAM
             node.start()
             wait_until(lambda: all(one.metric("outrider_control_peers_connected") == 2
-                                   for one in quorum.nodes), DEADLINE, "all connections")
+                                   for one in control_plane.nodes), DEADLINE, "all connections")
             node.put("last", node.node_name)
-            assert all(one.range("last") == {"last": node.node_name} for one in quorum.nodes)
+            assert all(one.range("last") == {"last": node.node_name} for one in control_plane.nodes)
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_last():
-    with RollingRestarts(Quorum(secret=QUORUM_SECRET), {"secret": QUORUM_SECRET}, PREVIOUS) as system:
+    with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}, PREVIOUS) as system:
         system.restart_nodes()
         system.restart_sidecars()
-        system.switch_ctl(QUORUM_SECRET)
+        system.switch_ctl(CONTROL_SECRET)
 
         system.restart_sidecars(PREVIOUS)
         system.restart_nodes(PREVIOUS)
@@ -239,8 +239,8 @@ def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_la
 
 @pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)
 def test_each_member_of_a_mixed_group_can_lead(backend):
-    with backend.running() as quorum:
-        group = Group(lease=None, hold="20s", quorum=quorum)
+    with backend.running() as control_plane:
+        group = Group(lease=None, hold="20s", control_plane=control_plane)
         for sidecar in group.sidecars:
             sidecar.program = PREVIOUS
         with group:

@@ -9,7 +9,7 @@ import pytest
 from harness import NOT_APPLICABLE, SEED, clock
 
 ETCD = pytest.param("etcd", marks=pytest.mark.needs("etcd"))
-QUORUMS = (ETCD, "outrider")
+CONTROL_PLANES = (ETCD, "outrider")
 # The leases of these programs follow the real clock, so their clients must too.
 REALTIME_PROGRAMS = {"etcd", "kube-apiserver"}
 PATH = os.environ["PATH"] + ":/usr/sbin:/usr/local/lib/outrider-tests/kubernetes/bin"

@@ -21,10 +21,10 @@ def of(account):
 
 @contextlib.contextmanager
 def partitioned(kind, **idempotency):
-    with KINDS["outrider"]() as quorum, StoreKind(kind) as store, ScriptedUpstream(tells_account) as app:
+    with KINDS["outrider"]() as control_plane, StoreKind(kind) as store, ScriptedUpstream(tells_account) as app:
         group = {"secret": SECRET, "backend": "control", "hold": "20s", "partitions": 2,
                  "partition_by": "header:X-Ledger"}
-        body = (toml_table("[control]", {"endpoints": quorum.endpoints.split(",")})
+        body = (toml_table("[control]", {"endpoints": control_plane.endpoints.split(",")})
                 + toml_table("[leadership.g]", group) + warm_up_body()
                 + route(cluster="app", leader_guard="g", idempotency={"store": "keys", **idempotency})
                 + cluster("app", app.port, health={"path": "/healthz", "interval": "200ms",

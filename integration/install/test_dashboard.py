@@ -108,7 +108,7 @@ def traffic(service, sidecar):
                 sidecar.get(path, method="POST", body=b"{}", fields=[field])
             for path in "/led", "/broken", "/":
                 sidecar.get(path)
-            service.quorum.put("tick")
+            service.control_plane.put("tick")
 
     thread = threading.Thread(target=send)
     thread.start()
@@ -132,7 +132,7 @@ def scene():
             sidecar.log_keys["access"] = str(sidecar.access_log)
             sidecar.start()
         prometheus = stack.enter_context(Prometheus({"ledger": [one.admin_port for one in sidecars],
-                                                     "quorum": service.quorum.ports}))
+                                                     "quorum": service.control_plane.ports}))
         with traffic(service, sidecars[0]):
             deadline = clock.now() + DEADLINE
             while clock.now() < deadline and without_data(prometheus):
@@ -174,8 +174,8 @@ def test_the_variables_list_the_targets_and_select_them(scene):
     assert len(prometheus.shown("Memory", instance=addresses[0])) == 1
     for title, panel in PANELS.items():
         for target in panel["targets"]:
-            assert prometheus.series(target, job="other", quorum="other") == [], title
-            assert prometheus.series(target, namespace="other", quorum="other") == [], title
+            assert prometheus.series(target, job="other", control_plane="other") == [], title
+            assert prometheus.series(target, namespace="other", control_plane="other") == [], title
 
 
 def test_first_dashboard_row_shows_problems(scene):

@@ -98,7 +98,7 @@ def one_pod_executes(app):
     return check
 
 
-def the_quorum_has_a_leader(reader):
+def the_control_plane_has_a_leader(reader):
     reader.run(["kubectl exec outrider-control-0 -- outrider ctl kv put a 1",
                 "kubectl exec outrider-control-2 -- outrider ctl kv get a"])
     status, body = reader.namespace.fetch("outrider-control-api", 2379, "/v3/kv/put", "POST", "{}")
@@ -137,7 +137,7 @@ CHECKS = {
     "Run a singleton": (deploy_shop, one_program_runs),
     "GitOps with kustomize, Argo CD or Flux": (write_kustomization, the_rendered_directory_has_the_sidecar),
     "Call another Service with service discovery": (None, the_account_may_discover),
-    "Install the control plane without Helm": (None, the_quorum_has_a_leader),
+    "Install the control plane without Helm": (None, the_control_plane_has_a_leader),
     "Mount TLS certificates": (write_certificates, the_certificates_can_be_mounted),
     "Pod readiness": (inject_shop, each_pod_replays),
     "Requirements for your service": (inject_shop, the_sidecar_has_spoken)}

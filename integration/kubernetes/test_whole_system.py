@@ -21,7 +21,7 @@ from harness.sidecar import wait_until
 IMAGE = "registry.example/outrider:0.9.0"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "control-plane-kubernetes"
-GUARDED_BY_THE_QUORUM = """
+GUARDED_BY_THE_CONTROL_PLANE = """
 [leadership."default.shop"]
 backend = "control"
 secret = "${OUTRIDER_GOSSIP_POOL_KEY}"
@@ -41,7 +41,7 @@ class Operator:
 
     def __init__(self, cluster, directory, helm):
         self.cluster, self.directory, self.helm = cluster, directory, helm
-        self.shop, self.quorum = Namespace(cluster, "default"), Namespace(cluster, "outrider")
+        self.shop, self.control_plane = Namespace(cluster, "default"), Namespace(cluster, "outrider")
         shutil.copytree(REPOSITORY / "deploy", directory / "deploy")
         # Without a preStop sleep, the original pods would lose requests in any rolling update, before a
         # sidecar can help.
@@ -65,7 +65,7 @@ class Operator:
     def install(self, options):
         chart, secrets, inject = Section(PAGE, "Install the Helm chart").commands
         self.run(chart, secrets, inject.replace(" | ", f" {options} | "))
-        self.quorum.rollout("statefulset/outrider-control")
+        self.control_plane.rollout("statefulset/outrider-control")
         self.shop.rollout("deployment/shop")
 
         def fleet_is_ready():
@@ -73,7 +73,7 @@ class Operator:
             return "2 of 2 ready" in output and "default.shop: version 0 is current" in output
 
         wait_until(fleet_is_ready, TIMEOUT, "two registered sidecars", 1)
-        status, body = self.quorum.fetch("outrider-control-api", 2379, "/v3/kv/put", "POST", "{}")
+        status, body = self.control_plane.fetch("outrider-control-api", 2379, "/v3/kv/put", "POST", "{}")
         assert status == 400 and b"secret is missing" in body
 
     def roll_out(self):
@@ -86,17 +86,17 @@ class Operator:
                           "until [ -s forwarding ]; do kill -0 $!; sleep 1; done", apply)
         assert "2 sidecars serve version 1" in output
 
-    def kill_quorum(self):
+    def kill_control_plane(self):
         # Simulate a total outage: replacements cannot be scheduled, and the running nodes get no time to shut
         # down gracefully.
-        self.cluster.patch(self.quorum.path("statefulsets", "outrider-control"),
+        self.cluster.patch(self.control_plane.path("statefulsets", "outrider-control"),
                            {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None},
                                      "template": {"spec": {"nodeSelector": {"machine": "none"}}}}})
-        containers = [pod["status"]["containerStatuses"][0]["containerID"] for pod in self.quorum.pods()]
+        containers = [pod["status"]["containerStatuses"][0]["containerID"] for pod in self.control_plane.pods()]
         self.run(*(f"ctr -n k8s.io tasks kill -s KILL {one.rpartition('/')[2]}" for one in containers),
                  "kubectl delete pods --all -n outrider --wait=false")
         # kubectl's own wait can hang on a replacement with the same name (Kubernetes issue 135562).
-        wait_until(lambda: [pod["status"]["phase"] for pod in self.quorum.pods()] == ["Pending"] * 3, TIMEOUT,
+        wait_until(lambda: [pod["status"]["phase"] for pod in self.control_plane.pods()] == ["Pending"] * 3, TIMEOUT,
                    "three replacements", 1)
 
     def replace_pod(self, name):
@@ -108,7 +108,7 @@ class Operator:
         try:
             yield
         except AssertionError:
-            print(self.quorum.describe(), self.shop.describe())
+            print(self.control_plane.describe(), self.shop.describe())
             raise
 
 
@@ -141,7 +141,7 @@ def test_new_pods_serve_the_version_without_the_control_plane(tmp_path, options,
                     operator.roll_out()
                 with Load(shop, "shop", 80, request=greeting) as greetings:
                     with payments.step("the quorum dies"):
-                        operator.kill_quorum()
+                        operator.kill_control_plane()
                     with payments.step("the pods are replaced"):
                         for name in old_pods:
                             operator.replace_pod(name)
@@ -150,7 +150,7 @@ def test_new_pods_serve_the_version_without_the_control_plane(tmp_path, options,
                   sep="\n")
             assert not early.failed() and not payments.failed() and not greetings.failed()
             assert not payments.doubled()
-            assert {pod["status"]["phase"] for pod in operator.quorum.pods()} == {"Pending"}
+            assert {pod["status"]["phase"] for pod in operator.control_plane.pods()} == {"Pending"}
             new_pods = operator.pods()
             assert len(new_pods) == 2 and new_pods.keys().isdisjoint(old_pods)
             for address in new_pods.values():
@@ -168,10 +168,10 @@ def test_two_control_planes_refuse_each_other_and_an_uninstall_leaves_nothing(tm
         operator.install("--leader")
         operator.run(*Section(PAGE, "Run a separate control plane for another team").commands)
         Namespace(cluster, "bank").rollout("statefulset/outrider-control")
-        for quorum, other in ("outrider", "bank"), ("bank", "outrider"):
-            host, port = Namespace(cluster, quorum).address("outrider-control-api", 2379)
+        for control_plane, other in ("outrider", "bank"), ("bank", "outrider"):
+            host, port = Namespace(cluster, control_plane).address("outrider-control-api", 2379)
             put = f"outrider ctl --endpoints {host}:{port} kv put a 1 --secret-file"
-            operator.run(f"{put} {quorum}-secrets/control.secret")
+            operator.run(f"{put} {control_plane}-secrets/control.secret")
             assert "secret is wrong" in operator.run(f"! {put} {other}-secrets/control.secret 2>&1")
 
         for title in "Remove the sidecars", "Remove the control plane":
@@ -213,7 +213,7 @@ def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
         with operator.describing_failures():
             operator.shop.start_redis()
             # The control plane elects this leader, so an outage of the control plane would fail payments.
-            (tmp_path / "guard.toml").write_text(GUARDED_BY_THE_QUORUM)
+            (tmp_path / "guard.toml").write_text(GUARDED_BY_THE_CONTROL_PLANE)
             operator.install("--config-file guard.toml")
             prepare_tls(operator, recipe)
             operator.run("cat guard.toml >>shop.toml")
@@ -230,7 +230,7 @@ def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
             foreign_write = "kv put outrider/registry/default.bank/a x"
             assert "permission denied" in operator.run(f"! {in_sidecar} {foreign_write} 2>&1")
             as_operator(fleet.replace("fleet", foreign_write))
-            for pod in operator.quorum.pods():
+            for pod in operator.control_plane.pods():
                 # Without a secret or a certificate, `ctl` connects in plain text.
                 plain = f"! outrider ctl --endpoints {pod['status']['podIP']}:2379 kv get a 2>&1"
                 assert "expects TLS" in operator.run(plain)

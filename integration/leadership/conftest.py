@@ -16,7 +16,7 @@ def backend(request):
 
 
 @pytest.fixture(scope="module")
-def quorum(backend):
+def control_plane(backend):
     """Yields the backend's control plane, which the tests of a file share, or None if the members vote."""
     with backend.running() as cluster:
         yield cluster

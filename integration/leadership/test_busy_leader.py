@@ -140,10 +140,10 @@ def test_writes_without_keys_are_awaited_while_they_keep_finishing(fail):
 
 
 @contextlib.contextmanager
-def stalled_group(quorum=None, fail=hang):
+def stalled_group(control_plane=None, fail=hang):
     """Yields the members, with the leader first, and the client of a write in flight. `fail` has been applied
     to every member's service."""
-    with BusyGroup(quorum=quorum, drain_timeout="2s", health=DEFAULT_CHECK) as group:
+    with BusyGroup(control_plane=control_plane, drain_timeout="2s", health=DEFAULT_CHECK) as group:
         leader, *others = settle(group)
         with begin(others[0], "/gated", body=b"payment") as client:
             wait_until(lambda: leader.ledger.writes)
@@ -157,8 +157,8 @@ def stalled_group(quorum=None, fail=hang):
 
 @on_backends(MEMBERS, OUTRIDER_NODE)
 @however_checks_fail
-def test_no_write_is_aborted_while_no_member_may_lead(quorum, fail):
-    with stalled_group(quorum, fail) as (members, client):
+def test_no_write_is_aborted_while_no_member_may_lead(control_plane, fail):
+    with stalled_group(control_plane, fail) as (members, client):
         clock.sleep(LONG)
         assert members[0].json("/leader/ledger")["state"] == "releasing"
         for member in members:

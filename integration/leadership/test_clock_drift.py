@@ -15,11 +15,11 @@ DAY = 86_400
 
 @on_backends(MEMBERS.marked("unsanitized"), ETCD.marked("nightly"), OUTRIDER.marked("nightly"))
 @pytest.mark.parametrize("error", [0.05, -0.05])
-def test_a_leader_with_clock_drift_keeps_writes_in_order(quorum, tmp_path, error):
+def test_a_leader_with_clock_drift_keeps_writes_in_order(control_plane, tmp_path, error):
     faulty = FaultyClock(tmp_path)
     faulty.set_rate(error)
     faulty.set_wall(-DAY)
-    with Group(quorum=quorum) as group, Writers(group, each=2) as writers:
+    with Group(control_plane=control_plane) as group, Writers(group, each=2) as writers:
         wrong = group.sidecars[0]
         wrong.kill()
         wrong.environment = faulty.preloaded()

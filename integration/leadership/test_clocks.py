@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from harness import clock, free_port
-from harness.control.quorum import Quorum, text
-from harness.control.quorum_torture import Node
+from harness.control.control_plane import ControlPlane, text
+from harness.control.control_torture import Node
 from harness.faults.faulty_clock import FaultyClock
 from harness.idempotency.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
 from harness.sidecar import wait_until
@@ -44,8 +44,8 @@ def test_the_faulty_clock_library_skews_time(tmp_path):
 
 
 @pytest.fixture
-def quorum():
-    cluster = Quorum(3, kind=Node, heartbeat="100ms", election_timeout="1s")
+def control_plane():
+    cluster = ControlPlane(3, kind=Node, heartbeat="100ms", election_timeout="1s")
     for node in cluster.nodes:
         node.give_faulty_clock()
     cluster.start()
@@ -64,11 +64,11 @@ def ask_ttl(node, lease):
     return int(node.call("/lease/timetolive", {"ID": lease})["TTL"])
 
 
-def test_a_wall_clock_that_jumps_changes_nothing(quorum):
-    leader, (one, other) = quorum.leader(), quorum.followers()
+def test_a_wall_clock_that_jumps_changes_nothing(control_plane):
+    leader, (one, other) = control_plane.leader(), control_plane.followers()
     term = leader.metric("outrider_control_term")
     long = one.call("/lease/grant", {"TTL": "1000"})["ID"]
-    for number, (nodes, seconds) in enumerate([([leader, one], DAY), (quorum.nodes, -2 * DAY)]):
+    for number, (nodes, seconds) in enumerate([([leader, one], DAY), (control_plane.nodes, -2 * DAY)]):
         begun = clock.now()
         short = other.call("/lease/grant", {"TTL": "1"})["ID"]
         one.put("guarded", "x", lease=short)
@@ -81,15 +81,15 @@ def test_a_wall_clock_that_jumps_changes_nothing(quorum):
     assert leader.metric("outrider_control_term") == term and leader.metric("outrider_control_leader") == 1
 
 
-def test_a_wall_clock_that_is_hours_ahead_ends_no_session(quorum):
-    one, other = quorum.followers()
+def test_a_wall_clock_that_is_hours_ahead_ends_no_session(control_plane):
+    one, other = control_plane.followers()
     session = one.call("/session/open")["session"]
     put = {"key": text("once"), "value": text("x")}
     first = one.call("/kv/put", put, session=(session, 1))
     for number, (nodes,
-                 seconds) in enumerate([([other], 2 * 3600), ([quorum.leader()], DAY), (quorum.nodes, -DAY)]):
+                 seconds) in enumerate([([other], 2 * 3600), ([control_plane.leader()], DAY), (control_plane.nodes, -DAY)]):
         jump(nodes, seconds)
-        for node in quorum.nodes:
+        for node in control_plane.nodes:
             node.put(f"passed on/{number}", "x")
             assert node.call("/kv/put", put,
                              session=(session, 1))["header"]["revision"] == first["header"]["revision"]

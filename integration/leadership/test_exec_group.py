@@ -25,8 +25,8 @@ def write_note(member, note):
 
 
 @on_backends(MEMBERS, OUTRIDER)
-def test_orderly_changes_lose_no_request_and_no_note(quorum):
-    with ColdGroup(notes, quorum=quorum) as group, concurrent.futures.ThreadPoolExecutor() as clients:
+def test_orderly_changes_lose_no_request_and_no_note(control_plane):
+    with ColdGroup(notes, control_plane=control_plane) as group, concurrent.futures.ThreadPoolExecutor() as clients:
         first = group.leader()
         other = next(member for member in group.members if member is not first)
         slow = clients.submit(write_note, other, b"slow")
@@ -49,8 +49,8 @@ def test_orderly_changes_lose_no_request_and_no_note(quorum):
 
 
 @on_backends(MEMBERS, OUTRIDER)
-def test_crashes_and_freezes_never_leave_two_programs(quorum):
-    with ColdGroup(stubborn, health=None, quorum=quorum, options=["--stop-timeout", "300ms"]) as group:
+def test_crashes_and_freezes_never_leave_two_programs(control_plane):
+    with ColdGroup(stubborn, health=None, control_plane=control_plane, options=["--stop-timeout", "300ms"]) as group:
         def replace(fault, repair):
             leader = group.leader()
             started = len(group.numbers("tokens"))

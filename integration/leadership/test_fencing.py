@@ -51,9 +51,9 @@ def test_one_leaders_transactions_run_in_parallel_and_an_older_leader_is_refused
 
 
 @on_backends(MEMBERS, OUTRIDER_NODE)
-def test_the_secret_changes_in_two_rolling_updates(quorum):
+def test_the_secret_changes_in_two_rolling_updates(control_plane):
     secrets = [json.dumps(value) for value in (SECRET, [SECRET[::-1], SECRET], SECRET[::-1])]
-    with Group(quorum=quorum, hold="20s") as group:
+    with Group(control_plane=control_plane, hold="20s") as group:
         with Writers(group, pause=0.02) as writers:
             for old, new in zip(secrets, secrets[1:]):
                 for sidecar in group.sidecars:

@@ -72,8 +72,8 @@ def change_leader(group, clients, restart):
 
 
 @on_backends(MEMBERS, OUTRIDER)
-def test_planned_handovers_lose_no_request(quorum, backend):
-    with Redis() as redis, BusyGroup(redis, quorum=quorum, lease=None, hold=None) as group, \
+def test_planned_handovers_lose_no_request(control_plane, backend):
+    with Redis() as redis, BusyGroup(redis, control_plane=control_plane, lease=None, hold=None) as group, \
             concurrent.futures.ThreadPoolExecutor(16) as pool:
         clients = Clients(group)
         group.roles()

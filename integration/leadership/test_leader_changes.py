@@ -14,8 +14,8 @@ on_each_backend = on_backends(MEMBERS.marked("over_http2"), ETCD.marked("slow"),
 
 
 @pytest.fixture(scope="module")
-def group(quorum):
-    with Group(quorum=quorum) as one:
+def group(control_plane):
+    with Group(control_plane=control_plane) as one:
         one.leader()
         yield one
 
@@ -67,8 +67,8 @@ def test_an_unhealthy_service_does_not_lead(group):
 
 
 @on_each_backend
-def test_a_dead_leader_is_replaced(quorum):
-    with Group(quorum=quorum) as group:
+def test_a_dead_leader_is_replaced(control_plane):
+    with Group(control_plane=control_plane) as group:
         old = group.leader()
         old.kill()
         began = clock.now()
@@ -82,11 +82,11 @@ def test_a_dead_leader_is_replaced(quorum):
 
 @on_each_backend
 @pytest.mark.slow
-def test_a_response_of_the_former_leader_is_read_to_its_end(quorum):
+def test_a_response_of_the_former_leader_is_read_to_its_end(control_plane):
     """The client reads slowly. The leader finishes sending and hands over while most of the response is still
     in transit."""
     size = 130_000  # fits into the buffers between the two sidecars, but not into those toward the client
-    with Group(quorum=quorum) as group:
+    with Group(control_plane=control_plane) as group:
         old = group.leader()
         old.ledger.large = b"x" * size
         other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
@@ -102,8 +102,8 @@ def test_a_response_of_the_former_leader_is_read_to_its_end(quorum):
 
 @on_each_backend
 @pytest.mark.slow
-def test_a_frozen_leader_admits_no_request_after_it_resumes(quorum):
-    with Group(quorum=quorum) as group:
+def test_a_frozen_leader_admits_no_request_after_it_resumes(control_plane):
+    with Group(control_plane=control_plane) as group:
         old = group.leader()
         with Writers(group, each=8) as writers:
             wait_until(lambda: len(writers.responses) > 200)
@@ -119,8 +119,8 @@ def test_a_frozen_leader_admits_no_request_after_it_resumes(quorum):
 
 
 @on_backends(MEMBERS.marked("over_http2"), ETCD.marked("nightly"), OUTRIDER.marked("nightly", "realtime"))
-def test_when_the_service_dies_its_requests_find_the_next_leader(quorum):
-    with Group(quorum=quorum, hold="20s") as group:
+def test_when_the_service_dies_its_requests_find_the_next_leader(control_plane):
+    with Group(control_plane=control_plane, hold="20s") as group:
         old = group.leader()
         old.ledger.stop()
         began = clock.now()

@@ -65,8 +65,8 @@ def append_with_key(sidecar):
 
 @pytest.mark.parametrize("store", [Redis, Postgres])
 @on_backends(MEMBERS, OUTRIDER_NODE.marked("nightly"))
-def test_leadership_goes_to_the_only_member_with_a_store(quorum, store):
-    with group_on(store, quorum=quorum) as group:
+def test_leadership_goes_to_the_only_member_with_a_store(control_plane, store):
+    with group_on(store, control_plane=control_plane) as group:
         leader, other, good = settle(group)
         leader.link.cut()
         other.link.cut()
@@ -127,8 +127,8 @@ def test_fail_open_store_does_not_affect_leadership():
 
 
 @on_backends(OUTRIDER_NODE)
-def test_partitions_leave_a_member_without_a_store_and_return(quorum):
-    with group_on(Redis, quorum=quorum, partitions=6, partition_by="header:X-Account") as group:
+def test_partitions_leave_a_member_without_a_store_and_return(control_plane):
+    with group_on(Redis, control_plane=control_plane, partitions=6, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [2, 2, 2], DEADLINE, "even shares", 0.1)
         member = group.sidecars[0]
         member.link.cut()

@@ -13,8 +13,8 @@ from harness.sidecar import wait_until
 pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
 
 
-def test_fast_changes_leave_a_former_leader_a_second_for_its_last_responses(quorum):
-    with Group(quorum=quorum, lease=10) as group:
+def test_fast_changes_leave_a_former_leader_a_second_for_its_last_responses(control_plane):
+    with Group(control_plane=control_plane, lease=10) as group:
         first = group.leader()
         assert first.admin("/leader/ledger/transfer", "POST").status == 200
         second = group.leader(besides=(first,))
@@ -25,7 +25,7 @@ def test_fast_changes_leave_a_former_leader_a_second_for_its_last_responses(quor
             client.send(b"POST /append HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
             clock.sleep(0.5)  # so that the next change follows in less than a second
             changed = clock.now()
-            quorum.ok("/v3/kv/deleterange", key(f"{group.keys}leadership/ledger/leader"))
+            control_plane.ok("/v3/kv/deleterange", key(f"{group.keys}leadership/ledger/leader"))
             wait_until(lambda: first.admin("/leader/ledger/transfer", "POST").status == 200,
                        what="the end of its own next lead")
             assert client.response(b"POST").status == 502
@@ -33,8 +33,8 @@ def test_fast_changes_leave_a_former_leader_a_second_for_its_last_responses(quor
         second.signal(signal.SIGCONT)
 
 
-def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so(quorum):
-    group = Group(quorum=quorum)
+def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so(control_plane):
+    group = Group(control_plane=control_plane)
     for sidecar in group.sidecars:
         sidecar.body = sidecar.body.replace(f'name = "{sidecar.member}"', 'name = "twin"')
     with group:

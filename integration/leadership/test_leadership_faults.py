@@ -39,13 +39,13 @@ def write_more(writers, count=1000):
     wait_until(lambda: len(writers.acknowledged()) >= goal, 60, "more writes")
 
 
-def test_a_leader_that_does_not_hear_the_control_plane_is_replaced(quorum):
+def test_a_leader_that_does_not_hear_the_control_plane_is_replaced(control_plane):
     """The control plane still receives that leader's renewals."""
-    group = Group(quorum=quorum)
+    group = Group(control_plane=control_plane)
     with contextlib.ExitStack() as stack:
         for sidecar in group.sidecars:
             sidecar.deaf = threading.Event()
-            for port in quorum.ports:
+            for port in control_plane.ports:
                 sidecar.body = sidecar.body.replace(f':{port}"',
                                                     f':{stack.enter_context(relay(port, sidecar.deaf))}"')
         with group, Writers(group, each=2) as writers:
@@ -60,12 +60,12 @@ def test_a_leader_that_does_not_hear_the_control_plane_is_replaced(quorum):
         group.assert_writes_once_in_order(writers.acknowledged())
 
 
-def test_writes_go_on_when_the_control_plane_leader_is_killed(quorum):
-    with Group(quorum=quorum, hold="10s") as group, Writers(group, each=2) as writers:
+def test_writes_go_on_when_the_control_plane_leader_is_killed(control_plane):
+    with Group(control_plane=control_plane, hold="10s") as group, Writers(group, each=2) as writers:
         for _ in range(2):
-            index = quorum.leader()
-            quorum.kill(index)
-            quorum.leader()
+            index = control_plane.leader()
+            control_plane.kill(index)
+            control_plane.leader()
             write_more(writers)
-            quorum.restart(index)
+            control_plane.restart(index)
     group.assert_writes_once_in_order(writers.acknowledged())

@@ -18,10 +18,10 @@ PARTITIONS = 16
 
 
 @on_backends(ETCD, OUTRIDER)
-def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
+def test_partitions_spread_over_the_members_and_requests_find_them(control_plane):
     # The lease is long, so that none expires before the kill, even if a busy control plane takes a second to
     # process all renewals.
-    with Group(quorum=quorum, lease=5, partitions=PARTITIONS, partition_by="header:X-Account") as group:
+    with Group(control_plane=control_plane, lease=5, partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         seen = collections.defaultdict(set)
         for number in range(40):
@@ -65,8 +65,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
 
 
 @on_backends(ETCD, OUTRIDER)
-def test_requests_outlast_the_slow_handover_of_a_partition(quorum):
-    with BusyGroup(quorum=quorum, hold="2s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
+def test_requests_outlast_the_slow_handover_of_a_partition(control_plane):
+    with BusyGroup(control_plane=control_plane, hold="2s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         with begin(group.sidecars[0], "/gated", body=b"slow") as slow:
             old = wait_until(lambda: next((one for one in group.sidecars if one.ledger.has("/gated")), None))
@@ -82,8 +82,8 @@ def test_requests_outlast_the_slow_handover_of_a_partition(quorum):
 
 
 @on_backends(ETCD, OUTRIDER)
-def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):
-    with Group(quorum=quorum, partitions=PARTITIONS, partition_by="header:X-Account") as group:
+def test_a_member_with_another_number_of_partitions_takes_no_part(control_plane):
+    with Group(control_plane=control_plane, partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         odd = group.sidecars[2]
         odd.kill()
@@ -115,8 +115,8 @@ def test_partitions_share_one_cluster_in_the_metrics():
 
 
 @on_backends(ETCD, OUTRIDER)
-def test_a_partition_without_a_leader_holds_up_no_other_partition(quorum):
-    with Group(quorum=quorum, lease=20, hold="60s", partitions=PARTITIONS,
+def test_a_partition_without_a_leader_holds_up_no_other_partition(control_plane):
+    with Group(control_plane=control_plane, lease=20, hold="60s", partitions=PARTITIONS,
                partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 30, "even shares")
         follower, living, dead = group.sidecars

@@ -16,9 +16,9 @@ STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 @on_backends(MEMBERS.marked("over_http2"), ETCD, OUTRIDER)
 @pytest.mark.slow
-def test_whatever_happens_there_is_one_writer_at_a_time(quorum):
+def test_whatever_happens_there_is_one_writer_at_a_time(control_plane):
     draw = random.Random(SEED)
-    with Group(quorum=quorum, hold="4s") as group:
+    with Group(control_plane=control_plane, hold="4s") as group:
         group.leader()
 
         def kill(sidecar):
@@ -46,16 +46,16 @@ def test_whatever_happens_there_is_one_writer_at_a_time(quorum):
         def reload(sidecar):
             assert sidecar.reload()[0] == 200
 
-        def kill_in_quorum(_):
-            index = (group.quorum.leader()
-                     if draw.random() < 0.5 else draw.randrange(len(group.quorum.members)))
-            group.quorum.kill(index)
+        def kill_in_control_plane(_):
+            index = (group.control_plane.leader()
+                     if draw.random() < 0.5 else draw.randrange(len(group.control_plane.members)))
+            group.control_plane.kill(index)
             clock.sleep(draw.uniform(0, LEASE))  # the length of the outage
-            group.quorum.restart(index)
+            group.control_plane.restart(index)
 
         events = [kill, stop, restart, transfer, sicken, reload]
-        if group.quorum:
-            events += [kill_in_quorum] * 2
+        if group.control_plane:
+            events += [kill_in_control_plane] * 2
 
         with Writers(group, each=4) as writers:
             for step in range(STEPS):

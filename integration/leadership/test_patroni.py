@@ -14,7 +14,7 @@ import pytest
 
 from harness import Process, free_port
 from harness.clock import DEADLINE
-from harness.control.quorum import QUORUM_SECRET, Quorum
+from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.sidecar import wait_until
 
 FAILOVER = 60.0  # Patroni's lease lasts 20 s, which is its minimum
@@ -30,7 +30,7 @@ class Member(Process):
 
     name = "patroni"
 
-    def __init__(self, name, quorum):
+    def __init__(self, name, control_plane):
         super().__init__()
         self.member_name = name
         self.port, self.api_port = free_port(), free_port()
@@ -40,8 +40,8 @@ class Member(Process):
                  for kind, where in (("local", ""), ("host", "127.0.0.1/32"))]
         config = {
             "scope": "rows", "name": name, "restapi": {"listen": api, "connect_address": api},
-            "etcd3": {"hosts": [f"127.0.0.1:{node.port}" for node in quorum.nodes],
-                      "username": "patroni", "password": QUORUM_SECRET},
+            "etcd3": {"hosts": [f"127.0.0.1:{node.port}" for node in control_plane.nodes],
+                      "username": "patroni", "password": CONTROL_SECRET},
             "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 1, "retry_timeout": 5, "synchronous_mode": True},
                           "initdb": [{"encoding": "UTF8"}, {"auth": "trust"}]},
             "postgresql": {"listen": listen, "connect_address": listen, "data_dir": str(self.data),
@@ -135,12 +135,12 @@ class Writer(threading.Thread):
             return {number for number, in cursor.fetchall()}
 
 
-@pytest.mark.parametrize("access", [{}, {"secret": QUORUM_SECRET}], ids=["open", "secret"])
+@pytest.mark.parametrize("access", [{}, {"secret": CONTROL_SECRET}], ids=["open", "secret"])
 def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed(access):
-    quorum = Quorum(heartbeat="100ms", election_timeout="500ms", **access).start()
+    control_plane = ControlPlane(heartbeat="100ms", election_timeout="500ms", **access).start()
     members = []
     try:
-        members = [Member(f"pg{i}", quorum) for i in range(3)]
+        members = [Member(f"pg{i}", control_plane) for i in range(3)]
         for member in members:
             member.start()
         wait_until(lambda: sorted(roles(members).values()) == ["leader", "replica", "sync_standby"], FAILOVER,
@@ -155,18 +155,18 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed(access):
 
         # Only the control plane's leader is killed, so PostgreSQL's primary stays.
         before = roles(members)
-        dead = quorum.leader()
+        dead = control_plane.leader()
         dead.kill()
         count = len(writer.acknowledged)
         wait_until(lambda: len(writer.acknowledged) > count + 100, 30, "rows without the quorum's leader")
         dead.start()
-        quorum.leader()
+        control_plane.leader()
         assert [name for name, role in roles(members).items() if role == "leader"] == [
             name for name, role in before.items() if role == "leader"]
 
         # Now kill both the control plane's leader and PostgreSQL's primary.
         primary = next(member for member in members if roles(members).get(member.member_name) == "leader")
-        quorum.leader().kill()
+        control_plane.leader().kill()
         primary.kill()
         count = len(writer.acknowledged)
         wait_until(lambda: len(writer.acknowledged) > count + 100, FAILOVER, "rows at another primary")
@@ -179,4 +179,4 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed(access):
         for member in members:
             member.kill()
             shutil.rmtree(member.directory, ignore_errors=True)
-        quorum.stop(check=False)
+        control_plane.stop(check=False)

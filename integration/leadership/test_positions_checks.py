@@ -18,8 +18,8 @@ STALENESS = 1.0  # seconds
 
 
 @pytest.fixture
-def group(quorum):
-    with replicated(quorum=quorum, max_staleness=f"{STALENESS:g}s") as one:
+def group(control_plane):
+    with replicated(control_plane=control_plane, max_staleness=f"{STALENESS:g}s") as one:
         yield one
 
 
@@ -82,9 +82,9 @@ def test_a_response_that_later_writes_overtake_is_no_loss(group):
 
 
 @on_backends(OUTRIDER_NODE)
-def test_writes_to_the_service_cost_the_control_plane_no_write(quorum, group):
+def test_writes_to_the_service_cost_the_control_plane_no_write(control_plane, group):
     def revision():
-        return quorum.ok("/v3/kv/range", key("any"))["header"]["revision"]
+        return control_plane.ok("/v3/kv/range", key("any"))["header"]["revision"]
 
     def quiet():
         before, count = revision(), len(writers.acknowledged())

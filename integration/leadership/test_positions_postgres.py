@@ -47,9 +47,9 @@ def bodies(store):
 
 
 @on_backends(MEMBERS, OUTRIDER_NODE)
-def test_transfers_lose_no_acknowledged_row(quorum, backend):
+def test_transfers_lose_no_acknowledged_row(control_plane, backend):
     with contextlib.ExitStack() as stack:
-        group = Group(quorum=quorum, kind=Notes, lease=5, hold="20s")
+        group = Group(control_plane=control_plane, kind=Notes, lease=5, hold="20s")
         primary = stack.enter_context(Postgres(schema=False))
         primary.sql("CREATE TABLE notes (n bigint PRIMARY KEY, token bigint, body bytea);"
                     "INSERT INTO notes VALUES (1, 1, '')")

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def quorum_in_network(network, backend):
+def control_plane_in_network(network, backend):
     """Yields a control plane inside the test's namespace. The shared `quorum` fixture would start outside it,
     where the members cannot reach it."""
     with backend.running() as cluster:
@@ -34,8 +34,8 @@ def alerts(sidecar):
 
 @pytest.mark.needs("namespaces")
 @on_backends(MEMBERS, OUTRIDER_NODE)
-def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(quorum_in_network):
-    with Group(quorum=quorum_in_network, lease=LEASE, hold="10s") as group:
+def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(control_plane_in_network):
+    with Group(control_plane=control_plane_in_network, lease=LEASE, hold="10s") as group:
         old = group.leader()
         bad, good = (sidecar for sidecar in group.sidecars if sidecar is not old)
         address = f"127.0.0.1:{old.port}"
@@ -59,8 +59,8 @@ def led_by(sidecar):
 
 @pytest.mark.needs("namespaces")
 @on_backends(OUTRIDER_NODE)
-def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(quorum_in_network):
-    with Group(quorum=quorum_in_network, lease=LEASE, hold="10s", partitions=6,
+def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(control_plane_in_network):
+    with Group(control_plane=control_plane_in_network, lease=LEASE, hold="10s", partitions=6,
                partition_by="header:X-A") as group:
         wait_until(lambda: all(led_by(sidecar) == 2 for sidecar in group.sidecars), 20, "even shares")
         cut, *others = group.sidecars
@@ -93,8 +93,8 @@ def test_member_that_cannot_hear_an_existing_leader_is_unready(network):
 
 
 @on_backends(MEMBERS, OUTRIDER_NODE)
-def test_followers_forward_to_the_address_on_which_the_leader_listens(quorum):
-    group = Group(quorum=quorum, lease=LEASE, hold="10s")
+def test_followers_forward_to_the_address_on_which_the_leader_listens(control_plane):
+    group = Group(control_plane=control_plane, lease=LEASE, hold="10s")
     for number, sidecar in enumerate(group.sidecars):
         sidecar.inbound = {"host": f"127.0.0.{number + 2}"}
     with group:

@@ -250,9 +250,9 @@ STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 @on_backends(MEMBERS.marked("over_http2"), ETCD.marked("nightly"), OUTRIDER.marked("nightly", "realtime"))
 @pytest.mark.slow
-def test_whatever_happens_a_session_never_goes_back(quorum):
+def test_whatever_happens_a_session_never_goes_back(control_plane):
     draw = random.Random(SEED)
-    with reading_group(quorum=quorum, hold="4s") as group:
+    with reading_group(control_plane=control_plane, hold="4s") as group:
         def kill(sidecar):
             sidecar.kill()
             group.start(sidecar)

@@ -10,8 +10,8 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 @on_backends(MEMBERS, ETCD_NODE, OUTRIDER_NODE)
-def test_with_a_lease_of_one_second_a_dead_leader_is_replaced(quorum):
-    with Group(quorum=quorum, lease=1, hold="20s") as group:
+def test_with_a_lease_of_one_second_a_dead_leader_is_replaced(control_plane):
+    with Group(control_plane=control_plane, lease=1, hold="20s") as group:
         old = group.leader()
         old.kill()
         for sidecar in set(group.sidecars) - {old}:

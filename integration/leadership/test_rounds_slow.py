@@ -55,15 +55,15 @@ def test_with_a_lease_of_one_second_writes_resume_within_1300_ms():
 
 
 @on_backends(ETCD_NODE, OUTRIDER_NODE)
-def test_a_control_plane_that_is_back_does_not_wait_for_the_former_lease(quorum, backend):
+def test_a_control_plane_that_is_back_does_not_wait_for_the_former_lease(control_plane, backend):
     """The restarted control plane resets the old lease to its full 8 s, so the lease's owner has to revoke
     it."""
-    with Group(quorum=quorum, lease=8, hold="20s") as group:
+    with Group(control_plane=control_plane, lease=8, hold="20s") as group:
         old = group.leader()
-        quorum.kill(0)
+        control_plane.kill(0)
         wait_until(lambda: old.admin("/leader/ledger").status == 503, 15, "the end of the lease")
         clock.sleep(9)  # let the first revocation time out
-        quorum.restart(0)
+        control_plane.restart(0)
         back = clock.now()
         took = max(first_write(sidecar, 0) for sidecar in group.sidecars) - back
         print(f"\n{backend.name}: writes resumed {took:.3f} s after the quorum was back")

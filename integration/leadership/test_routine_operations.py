@@ -88,14 +88,14 @@ def dns(tmp_path):
         yield server
 
 
-def group_of_one(quorum, dns, address, **settings):
+def group_of_one(control_plane, dns, address, **settings):
     """Returns a single-member group that finds the control-plane nodes through DNS.
 
     Each node has a host name, such as m0.test, that resolves to `address`.
     """
-    group = Group(quorum=quorum, prefix=dns.prefix, **settings)
+    group = Group(control_plane=control_plane, prefix=dns.prefix, **settings)
     del group.sidecars[1:]
-    for node in quorum.members:
+    for node in control_plane.members:
         name = f"{node.member_name}.test"
         dns.zone[name, "A"] = (1, [address])
         group.sidecars[0].body = group.sidecars[0].body.replace(f'127.0.0.1:{node.port}"',
@@ -105,14 +105,14 @@ def group_of_one(quorum, dns, address, **settings):
 
 @pytest.mark.parametrize("fault", ["silent", "failing"])
 def test_sidecar_reaches_every_node_while_the_name_server_is_broken(dns, fault):
-    with OutriderCluster(3) as quorum, group_of_one(quorum, dns, "127.0.0.1", hold="30s") as group:
+    with OutriderCluster(3) as control_plane, group_of_one(control_plane, dns, "127.0.0.1", hold="30s") as group:
         sidecar = group.leader()
         setattr(dns, fault, True)
         for index in range(3):
-            quorum.kill(index)
+            control_plane.kill(index)
             clock.sleep(LEASE)  # the lease from before the kill expires
             assert append(sidecar, b"%d" % index).status == 200, "the group has no leader"
-            quorum.restart(index)
+            control_plane.restart(index)
 
 
 @contextlib.contextmanager
@@ -137,9 +137,9 @@ def relay(host, port):
 
 
 def test_last_known_address_is_not_dialed_while_dns_is_fast(dns):
-    with (OutriderCluster(1) as quorum, relay("127.0.0.2", quorum.ports[0]) as old,
-          relay("127.0.0.3", quorum.ports[0]) as new,
-          group_of_one(quorum, dns, "127.0.0.2", lease=6) as group):
+    with (OutriderCluster(1) as control_plane, relay("127.0.0.2", control_plane.ports[0]) as old,
+          relay("127.0.0.3", control_plane.ports[0]) as new,
+          group_of_one(control_plane, dns, "127.0.0.2", lease=6) as group):
         group.leader()
         dns.zone["m0.test", "A"] = (1, ["127.0.0.3"])
         clock.sleep(1)  # wait for lookups that began before the change

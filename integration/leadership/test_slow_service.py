@@ -31,8 +31,8 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), App).serve_fore
 
 
 @on_backends(MEMBERS, OUTRIDER_NODE)
-def test_group_works_with_a_slow_service(quorum):
-    with BusyGroup(quorum=quorum, health=DEFAULT_CHECK) as group:
+def test_group_works_with_a_slow_service(control_plane):
+    with BusyGroup(control_plane=control_plane, health=DEFAULT_CHECK) as group:
         leader = settle(group)[0]
         token = token_of(leader)
         for ledger in group.ledgers:
@@ -46,8 +46,8 @@ def test_group_works_with_a_slow_service(quorum):
 
 
 @on_backends(OUTRIDER_NODE)
-def test_partitions_work_with_a_slow_service(quorum):
-    with BusyGroup(quorum=quorum, health=DEFAULT_CHECK, partitions=6,
+def test_partitions_work_with_a_slow_service(control_plane):
+    with BusyGroup(control_plane=control_plane, health=DEFAULT_CHECK, partitions=6,
                    partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [2, 2, 2])
         frozen, *others = group.sidecars

@@ -68,8 +68,8 @@ class ColdLedgers(Group):
     Regular checks run only once an hour, to show that a start does not wait for one.
     """
 
-    def __init__(self, routed=True, standby="cold", quorum=None):
-        super().__init__(standby=standby, quorum=quorum)
+    def __init__(self, routed=True, standby="cold", control_plane=None):
+        super().__init__(standby=standby, control_plane=control_plane)
         self.wrappers, self.strays = [], []
         for sidecar in self.sidecars:
             sidecar.ledger.script = functools.partial(self.serve, sidecar)
@@ -183,8 +183,8 @@ def test_a_stray_copy_a_failing_start_and_misplaced_wrappers_raise_alerts():
 
 
 @on_backends(MEMBERS, OUTRIDER)
-def test_every_member_names_a_member_that_is_not_cold(quorum):
-    group = ColdLedgers(quorum=quorum, routed=False)
+def test_every_member_names_a_member_that_is_not_cold(control_plane):
+    group = ColdLedgers(control_plane=control_plane, routed=False)
     hot = group.sidecars[0]
     hot.body = hot.body.replace('"cold"', '"hot"')
     text = f'standby is "hot" at {hot.member}, but'
@@ -254,8 +254,8 @@ def test_failing_program_makes_its_member_step_down_and_raises_an_alert():
 
 
 @on_backends(MEMBERS, OUTRIDER)
-def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrapper_has_expired(quorum):
-    with ColdLedgers(quorum=quorum, routed=False) as group:
+def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrapper_has_expired(control_plane):
+    with ColdLedgers(control_plane=control_plane, routed=False) as group:
         member = group.sidecars[0]
         old = group.start_program(member)
         assert group.leader() is member
@@ -280,8 +280,8 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
 
 
 @on_backends(MEMBERS, OUTRIDER)
-def test_a_member_without_a_route_does_not_lead_members_that_have_one(quorum):
-    group = Group(quorum=quorum, hold=None)
+def test_a_member_without_a_route_does_not_lead_members_that_have_one(control_plane):
+    group = Group(control_plane=control_plane, hold=None)
     voter, *routed = group.sidecars
     remove_route(voter)
     for sidecar in routed:
@@ -298,8 +298,8 @@ def test_a_member_without_a_route_does_not_lead_members_that_have_one(quorum):
 
 
 @on_backends(OUTRIDER)
-def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(quorum):
-    group = Group(quorum=quorum, partitions=8, partition_by="header:X-Key")
+def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(control_plane):
+    group = Group(control_plane=control_plane, partitions=8, partition_by="header:X-Key")
     voter, routed, _ = group.sidecars
     group.sidecars = [voter]
     remove_route(voter)

@@ -16,9 +16,9 @@ pytestmark = pytest.mark.slow
 HOUR = 3600
 
 
-def group_with_clock(seconds, quorum=None):
+def group_with_clock(seconds, control_plane=None):
     """Returns a group whose first member's wall clock is this far ahead. Only that member is healthy."""
-    group = Group(quorum=quorum)
+    group = Group(control_plane=control_plane)
     wrong = group.sidecars[0]
     wrong.clock = FaultyClock(wrong.directory)
     wrong.clock.set_wall(seconds)
@@ -100,13 +100,13 @@ def test_a_token_that_fell_is_replaced_when_the_clocks_agree_again():
 
 def test_tokens_fall_only_if_both_control_plane_and_sidecars_forget_a_fast_clock():
     """docs/reference/leadership.md documents this limitation."""
-    with OutriderCluster(1) as quorum, group_with_clock(HOUR, quorum) as group:
+    with OutriderCluster(1) as control_plane, group_with_clock(HOUR, control_plane) as group:
         fast, second, _ = group.sidecars
 
         def lose_quorum():
-            quorum.kill(0)
-            shutil.rmtree(quorum.members[0].directory / "data")
-            quorum.restart(0)
+            control_plane.kill(0)
+            shutil.rmtree(control_plane.members[0].directory / "data")
+            control_plane.restart(0)
 
         first = token_of_write(group, fast)
         assert first > (clock.wall() + HOUR - 60) * 1000

@@ -24,8 +24,8 @@ def new_writers(group):
 
 
 @pytest.fixture(scope="module")
-def group(quorum):
-    with Group(quorum=quorum, lease=3, hold="10s", kind=SlowLedger) as one:
+def group(control_plane):
+    with Group(control_plane=control_plane, lease=3, hold="10s", kind=SlowLedger) as one:
         yield one
 
 

@@ -12,26 +12,26 @@ pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
 
 
 @pytest.fixture(scope="module")
-def group(quorum):
-    with Group(quorum=quorum, lease=3, hold="10s", kind=SlowLedger) as one:
+def group(control_plane):
+    with Group(control_plane=control_plane, lease=3, hold="10s", kind=SlowLedger) as one:
         yield one
 
 
-def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group):
+def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(control_plane, group):
     leader = settle(group)[0]
     status = key(f"{group.keys}leadership/ledger/candidates/{leader.member}")
-    assert quorum.ok("/v3/kv/deleterange", status)["deleted"] == "1"
+    assert control_plane.ok("/v3/kv/deleterange", status)["deleted"] == "1"
 
     def quiet():
-        before = quorum.ok("/v3/kv/range", status)
+        before = control_plane.ok("/v3/kv/range", status)
         clock.sleep(1.2)  # long enough for a renewal, which must not write anything
-        after = quorum.ok("/v3/kv/range", status)
+        after = control_plane.ok("/v3/kv/range", status)
         return "kvs" in before and before["header"]["revision"] == after["header"]["revision"]
     wait_until(quiet, 15, "a status, and no further write")
 
 
-def test_a_failed_member_hands_over_its_partitions_unless_all_are_failed(quorum):
-    with Group(quorum=quorum, partitions=6, partition_by="header:X-Account", hold="10s") as parted:
+def test_a_failed_member_hands_over_its_partitions_unless_all_are_failed(control_plane):
+    with Group(control_plane=control_plane, partitions=6, partition_by="header:X-Account", hold="10s") as parted:
         first, second, third = parted.sidecars
         wait_until(lambda: shares(parted.sidecars) == [2, 2, 2], 20, "even shares")
         with Writers(parted, pause=0.02) as writers:

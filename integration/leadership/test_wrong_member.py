@@ -11,9 +11,9 @@ from harness.sidecar import Sidecar, app, cluster, route, wait_until
 REFUSED = "with a wrong Outrider-Member"
 
 
-def member(service, secret, ledger, quorum, prefix="outrider/"):
+def member(service, secret, ledger, control_plane, prefix="outrider/"):
     return Sidecar(toml_table("[node]", {"name": f"{service}-0", "address": "127.0.0.1"})
-                   + toml_table("[control]", {"endpoints": quorum.endpoints.split(","), "prefix": prefix})
+                   + toml_table("[control]", {"endpoints": control_plane.endpoints.split(","), "prefix": prefix})
                    + toml_table("[leadership.main]", {"backend": "control", "secret": secret, "hold": "1s"})
                    + route(cluster="app", leader_guard="main")
                    + cluster("app", ledger.port, health={"path": "/healthz"}))
@@ -22,30 +22,30 @@ def member(service, secret, ledger, quorum, prefix="outrider/"):
 @pytest.fixture(scope="module")
 def services():
     """The sidecar of `orders` leads its group. The second application belongs to another service."""
-    with OutriderCluster(size=1) as quorum, Ledger() as first, Ledger() as second, \
-            member("orders", "a" * 32, first, quorum) as orders:
+    with OutriderCluster(size=1) as control_plane, Ledger() as first, Ledger() as second, \
+            member("orders", "a" * 32, first, control_plane) as orders:
         first.everywhere = second.everywhere = written = []
         wait_until(lambda: orders.admin("/leader/main").status == 200, 30, "a leader")
-        yield quorum, orders, second, written
+        yield control_plane, orders, second, written
 
 
 @pytest.fixture
 def users(services):
     """Yields a sidecar whose leader has died. That leader's address now belongs to the sidecar of
     `orders`."""
-    quorum, orders, ledger, _ = services
+    control_plane, orders, ledger, _ = services
     key = "users/leadership/main/leader"
     rest = f'","node":"users-1","address":"127.0.0.1:{orders.port}","token":"1"}}'
     proof = hmac.digest(b"b" * 32, f"outrider record 0 {len(key)} {key}{rest}".encode(), "sha256")
-    quorum.put(key, '{"proof":"' + proof.hex() + rest)
-    with member("users", "b" * 32, ledger, quorum, "users/") as sidecar:
+    control_plane.put(key, '{"proof":"' + proof.hex() + rest)
+    with member("users", "b" * 32, ledger, control_plane, "users/") as sidecar:
         yield sidecar
 
 
 @pytest.mark.slow
 def test_a_service_with_the_group_name_of_another_one_forwards_nothing_and_says_why(services):
-    quorum, orders, ledger, written = services
-    with member("users", "b" * 32, ledger, quorum) as sidecar:
+    control_plane, orders, ledger, written = services
+    with member("users", "b" * 32, ledger, control_plane) as sidecar:
         assert sidecar.get("/items/7", method="DELETE").status == 503 and not written
         sidecar.wait_for_log("is not authenticated with the group's secret")
         wait_until(lambda: b"its own group name" in sidecar.admin("/ready").body, 30, "an unready sidecar")

@@ -81,7 +81,7 @@ class World(contextlib.ExitStack):
         self.postgres = self.run(Postgres())
         self.create_tables()
         self.store = self.enter_context(Redis()) if scene.store == "redis" else self.postgres
-        self.quorum = self.enter_context(OutriderCluster(1)) if scene.feature == "leader" else None
+        self.control_plane = self.enter_context(OutriderCluster(1)) if scene.feature == "leader" else None
         self.replicas = [self.start_replica(number) for number in range(1 if scene.store == "log" else 2)]
         self.sidecars = [replica.sidecar for replica in self.replicas]
         ports = [sidecar.port for sidecar in self.sidecars]
@@ -136,16 +136,16 @@ class World(contextlib.ExitStack):
         shop = self.run(self.make_shop())
         sidecar = Sidecar(self.sidecar_body(shop), workers=WORKERS,
                           drain={"timeout": f"{DRAIN_SECONDS}s" if self.scene.fault == "sigterm" else "30s"})
-        if self.quorum:
+        if self.control_plane:
             sidecar.body += (
                 toml_table("[node]", {"name": f"shop-{number}", "state": str(sidecar.directory / "state")})
-                + toml_table("[control]", {"endpoints": [self.quorum.endpoints]})
+                + toml_table("[control]", {"endpoints": [self.control_plane.endpoints]})
                 + toml_table("[leadership.shop]", {"backend": "control", "secret": SECRET}))
         return Replica(self.run(sidecar), shop)
 
     def victim(self):
         """Returns the replica that a fault should hit. In a group, waits for the leader and returns it."""
-        return wait_until(lambda: [one for one in self.replicas if not self.quorum
+        return wait_until(lambda: [one for one in self.replicas if not self.control_plane
                                    or one.sidecar.admin("/leader/shop").status == 200], what="a leader")[0]
 
     @contextlib.contextmanager
@@ -339,9 +339,9 @@ def store_away(world):
     take_away(world, "the store", world.store)
 
 
-def quorum_away(world):
+def control_plane_away(world):
     leader = world.victim()
-    take_away(world, "the quorum", world.quorum.members[0])
+    take_away(world, "the quorum", world.control_plane.members[0])
     killed = world.faults[0].ended
     # A leader renews its lease before half of it has passed.
     world.faults.append(
@@ -350,7 +350,7 @@ def quorum_away(world):
 
 FAULTS = {fault.__name__: fault for fault in
           (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock,
-           everything_slow, everything_unhealthy, store_away, quorum_away)}
+           everything_slow, everything_unhealthy, store_away, control_plane_away)}
 
 
 # ---- scenarios ---------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ import threading
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum, Refused
+from harness.control.control_plane import ControlPlane, Refused
 from harness.sidecar import wait_until
 
 
@@ -29,11 +29,11 @@ def first_write(node, begun, durations):
         return
 
 
-def kill_once(quorum):
+def kill_once(control_plane):
     """Returns the seconds until the first and the second survivor acknowledged a write."""
-    leader = quorum.leader()
-    others = quorum.followers()
-    wait_until(lambda: all(node.metric("outrider_control_peers_connected") == 2 for node in quorum.nodes), 30,
+    leader = control_plane.leader()
+    others = control_plane.followers()
+    wait_until(lambda: all(node.metric("outrider_control_peers_connected") == 2 for node in control_plane.nodes), 30,
                "all to be connected")
     durations = []
     leader.child.kill()
@@ -50,11 +50,11 @@ def kill_once(quorum):
 
 
 def measure(kills, **settings):
-    quorum = Quorum(**settings).start()
+    control_plane = ControlPlane(**settings).start()
     try:
-        return [kill_once(quorum) for _ in range(kills)]
+        return [kill_once(control_plane) for _ in range(kills)]
     finally:
-        quorum.stop(check=False)
+        control_plane.stop(check=False)
 
 
 def main(arguments):

@@ -23,7 +23,7 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import KINDS
 from harness.control.gossip_group import KEY
-from harness.control.quorum import QUORUM_SECRET
+from harness.control.control_plane import CONTROL_SECRET
 from harness.control.service import POLL_INTERVAL, Command, SigningKey
 from harness.idempotency.keyed import StoreKind
 from harness.leadership.ledger_group import NAMES, SECRET
@@ -64,8 +64,8 @@ class Node(TlsSidecar):
                                                                           own.name)
         self.fixed = (toml_table("[node]", {"name": member, "service": service,
                                             "address": "127.0.0.1", "state": str(self.directory / "state")})
-                      + toml_table("[control]", {"endpoints": world.quorum.endpoints.split(","),
-                                                 "rollout_keys": world.rollout_keys, "secret": QUORUM_SECRET})
+                      + toml_table("[control]", {"endpoints": world.control_plane.endpoints.split(","),
+                                                 "rollout_keys": world.rollout_keys, "secret": CONTROL_SECRET})
                       + toml_table("[gossip]", {"listen": world.gossip[member],
                                                 "join": list(world.gossip.values()), "keys": [KEY]}))
 
@@ -201,12 +201,12 @@ class World(contextlib.ExitStack):
             socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler))
         threading.Thread(target=self.forwarder.serve_forever, args=[0.05], daemon=True).start()
         self.callback(self.forwarder.shutdown)
-        self.quorum, self.store = (self.enter_context(KINDS["outrider"](size=1, secret=QUORUM_SECRET)),
+        self.control_plane, self.store = (self.enter_context(KINDS["outrider"](size=1, secret=CONTROL_SECRET)),
                                    self.enter_context(StoreKind("redis")))
         self.gossip = {name: f"127.0.0.1:{free_port()}" for name in (*NAMES, "web-0")}
         self.agreement = rng.choice([{"backend": "control"},
                                      {"members": {name: f"127.0.0.1:{free_port()}" for name in NAMES}}])
-        self.signing_key = SigningKey(self.quorum.members[0].directory / "rollout.key")
+        self.signing_key = SigningKey(self.control_plane.members[0].directory / "rollout.key")
         self.rollout_keys = rng.choice([[], [self.signing_key.public]])
         self.members = [self.enter_context(Member(self, name)) for name in NAMES]
         self.caller = self.enter_context(Caller(self))
@@ -293,8 +293,8 @@ class World(contextlib.ExitStack):
         """Starts a rollout in the background. Later events may cause it to be rejected or rolled back."""
         path = node.directory / f"version-{len(self.commands)}.toml"
         path.write_text(node.routes())
-        self.commands.append(Command(["env", f"OUTRIDER_CONTROL_SECRET={QUORUM_SECRET}",
-                                      PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
+        self.commands.append(Command(["env", f"OUTRIDER_CONTROL_SECRET={CONTROL_SECRET}",
+                                      PROGRAM, "ctl", "--endpoints", self.control_plane.endpoints, "rollout",
                                       "apply", path, "--service", node.service, "--allow", "callers", *how,
                                       *self.signing_key.option]))
         self.callback(shutil.rmtree, self.commands[-1].directory)
@@ -330,7 +330,7 @@ class World(contextlib.ExitStack):
         node.start()
 
     def pause(self, node):
-        process = self.rng.choice([node, node, node, self.quorum.members[0], self.store.redis])
+        process = self.rng.choice([node, node, node, self.control_plane.members[0], self.store.redis])
         process.signal(signal.SIGSTOP)
         clock.sleep(self.rng.choice([0.3, 2.5]))
         process.signal(signal.SIGCONT)

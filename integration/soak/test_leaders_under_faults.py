@@ -109,8 +109,8 @@ class Application(Restartable):
 
 
 class World(ColdGroup):
-    def __init__(self, rng, is_cold, quorum, kubernetes):
-        super().__init__(lambda port, shared: [sys.executable, "-c", PROGRAM, port, shared], quorum=quorum,
+    def __init__(self, rng, is_cold, control_plane, kubernetes):
+        super().__init__(lambda port, shared: [sys.executable, "-c", PROGRAM, port, shared], control_plane=control_plane,
                          lease=f"{LEASE}s", options=["--stop-timeout", "1s", "--start-timeout", "5s"],
                          kubernetes=kubernetes)
         self.rng, self.is_cold, self.stopping = rng, is_cold, threading.Event()
@@ -393,8 +393,8 @@ def namespace(backend):
 def test_leaders_under_faults(rng, standby, backend, namespace):
     role = [rule("leases", "get,watch,create,update", "app")]
     account = namespace and namespace.service_account("app", role)
-    with (KINDS[backend]() if backend in KINDS else contextlib.nullcontext() as quorum,
-          World(rng, standby == "cold", quorum, account) as world,
+    with (KINDS[backend]() if backend in KINDS else contextlib.nullcontext() as control_plane,
+          World(rng, standby == "cold", control_plane, account) as world,
           concurrent.futures.ThreadPoolExecutor(8) as threads):
         world.serves()
         faults = [world.drain_sidecar, world.kill_sidecar, world.freeze_sidecar, world.end_wrapper,

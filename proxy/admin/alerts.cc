@@ -249,7 +249,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                  "Fix the local config file, or roll out a new config version (docs/guides/rollouts.md).",
              .details = std::move(why)});
     }
-    if (participant.distrusts_quorum()) {
+    if (participant.distrusts_control_plane()) {
         out.push_back(
             {.id = {"config_version_untrusted"},
              .what =
@@ -435,14 +435,14 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
              .what = "The [tls] certificate files cannot be used: " + problem,
              .action = "Check the program that renews them. /certificates shows the certificates in use."});
     }
-    if (server.quorum() != nullptr && !server.quorum()->secret_refusal().empty()) {
+    if (server.control() != nullptr && !server.control()->secret_refusal().empty()) {
         out.push_back(
             {.id = {"control_plane_secret_rejected"},
              .what = "The control plane rejects this sidecar because its secret is missing or wrong",
              .action = "Set control.secret to the control plane's secret, and restart the sidecar.",
-             .details = {server.quorum()->secret_refusal()}});
+             .details = {server.control()->secret_refusal()}});
     }
-    if (server.quorum() != nullptr) check_cluster_ids(out, *server.quorum());
+    if (server.control() != nullptr) check_cluster_ids(out, *server.control());
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
     if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
     if (server.snapshot().settings.tls) check_expiry(out, server.certificates(), now);

@@ -245,8 +245,8 @@ std::vector<Alert> Overview::alerts() {
     if (std::optional<Alert> overdue = overdue_alert(traffic_.paths)) found.push_back(std::move(*overdue));
     if (std::optional<Alert> evicted = eviction_alert(traffic_.evictions))
         found.push_back(std::move(*evicted));
-    if (quorum_probe_) {
-        if (std::optional<Alert> nodes = quorum_probe_->alert(server_.loop().now()))
+    if (control_plane_probe_) {
+        if (std::optional<Alert> nodes = control_plane_probe_->alert(server_.loop().now()))
             found.push_back(std::move(*nodes));
     }
     return history_.update(std::move(found), now);
@@ -262,12 +262,12 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
     };
     server_.check_application();
-    if (server_.quorum() == nullptr) {
+    if (server_.control() == nullptr) {
         respond();
         return;
     }
-    if (!quorum_probe_) quorum_probe_.emplace(*server_.quorum());
-    quorum_probe_->refresh(respond);
+    if (!control_plane_probe_) control_plane_probe_.emplace(*server_.control());
+    control_plane_probe_->refresh(respond);
 }
 
 Json Overview::all_routes_json() const {

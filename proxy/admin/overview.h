@@ -14,7 +14,7 @@
 
 #include "proxy/admin/admin.h"
 #include "proxy/admin/alerts.h"
-#include "proxy/admin/quorum_probe.h"
+#include "proxy/admin/control_plane_probe.h"
 #include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
 #include "proxy/telemetry/traffic_minute.h"
@@ -50,7 +50,7 @@ class Overview {
     std::vector<Alert> alerts();
 
     // Closes the connections to the control plane. The loop must run one more turn afterwards.
-    void close() { quorum_probe_.reset(); }
+    void close() { control_plane_probe_.reset(); }
 
     // Builds the HTML page. It embeds `overview` twice: as data for its script, and as tables for a browser
     // without scripts.
@@ -73,7 +73,7 @@ class Overview {
     TrafficMinute minute_;                     // of all requests
     std::vector<Alert> traffic_alerts_;        // as of the last sample
     TrafficReport traffic_;                    // renewed by samples and pages
-    std::optional<QuorumProbe> quorum_probe_;  // created by the first collect()
+    std::optional<ControlPlaneProbe> control_plane_probe_;  // created by the first collect()
     // Marks the point of the charts at which a new configuration was first seen.
     struct Reload {
         std::int64_t point;

@@ -30,7 +30,7 @@ Leadership::~Leadership() = default;
 
 Result<void> Leadership::start(const config::Settings& settings,
                                const std::map<std::string, config::HostPort>& listeners,
-                               client::Client* quorum) {
+                               client::Client* control) {
     const auto votes = [](const config::LeadershipSettings& group) {
         return group.backend == config::LeadershipBackend::kMembers;
     };
@@ -65,7 +65,7 @@ Result<void> Leadership::start(const config::Settings& settings,
             } else if (group.backend == config::LeadershipBackend::kKubernetes) {
                 backend = make_lease_backend(std::move(context));
             } else {
-                backend = make_quorum_backend(std::move(context), *quorum, keys + partition + "/", campaigns);
+                backend = make_control_backend(std::move(context), *control, keys + partition + "/", campaigns);
             }
             if (auto opened = made->open(std::move(backend)); !opened)
                 return opened.error().with_context("leadership." + group.name);
@@ -82,7 +82,7 @@ Result<void> Leadership::start(const config::Settings& settings,
         std::string division =
             fmt::format("{} by {}", group.partitions, config::to_string(*group.partition_by));
         partitions_[group.name] = std::make_unique<Partitions>(
-            *quorum, stores, Partitions::Settings{std::move(roster), std::move(division)},
+            *control, stores, Partitions::Settings{std::move(roster), std::move(division)},
             std::move(candidates));
     }
     return {};

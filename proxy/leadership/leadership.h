@@ -103,7 +103,7 @@ class Leadership {
     //
     // Fails if the state directory is unusable, a token file is damaged, or a backend cannot be opened.
     Result<void> start(const config::Settings& settings,
-                       const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
+                       const std::map<std::string, config::HostPort>& listeners, client::Client* control);
 
     // Applies a reload, which can change only `hold`, `max_staleness` and drain.timeout.
     void configure(const config::Settings& settings);

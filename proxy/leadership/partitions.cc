@@ -20,9 +20,9 @@ constexpr Duration kIdlePoll = 1s;        // otherwise
 
 }  // namespace
 
-Partitions::Partitions(client::Client& quorum, const StoreWatch& stores, Settings settings,
+Partitions::Partitions(client::Client& control, const StoreWatch& stores, Settings settings,
                        std::vector<Candidate*> candidates)
-    : quorum_(quorum),
+    : control_(control),
       stores_(stores),
       settings_(std::move(settings)),
       candidates_(std::move(candidates)),
@@ -75,7 +75,7 @@ void Partitions::compare_division() {
     txn.add_failure()->mutable_request_range()->set_key(key);
 
     const client::CallOptions options{.timeout = settings_.lease, .repeatable = true};
-    quorum_.call(txn, options, std::bind_front(&Partitions::on_compared, this));
+    control_.call(txn, options, std::bind_front(&Partitions::on_compared, this));
 }
 
 void Partitions::on_compared(const client::Reply<v3::TxnResponse>& reply) {
@@ -97,13 +97,13 @@ void Partitions::on_compared(const client::Reply<v3::TxnResponse>& reply) {
                    : "waiting for the control plane (control.endpoints): " + reply.reason;
     if (why != waits_for_) log_error("{}: {}", settings_.group, why);
     waits_for_ = std::move(why);
-    quorum_.loop().schedule(compare_retry_timer_, kIdlePoll);
+    control_.loop().schedule(compare_retry_timer_, kIdlePoll);
 }
 
 void Partitions::watch() {
-    roster_.emplace(quorum_, settings_, [this](const client::WatchUpdate& update) { on_update(update); });
+    roster_.emplace(control_, settings_, [this](const client::WatchUpdate& update) { on_update(update); });
     roster_->set_status(own_status());
-    quorum_.loop().schedule(rebalance_timer_, kIdlePoll);
+    control_.loop().schedule(rebalance_timer_, kIdlePoll);
 }
 
 void Partitions::on_update(const client::WatchUpdate& update) {
@@ -152,7 +152,7 @@ void Partitions::place() {
         placed_here_[i] = !placed.empty() && members[placed[i]] == settings_.self;
         candidates_[i]->set_takeover_delay(placed_here_[i] ? Duration(0) : delay);
     }
-    quorum_.loop().schedule(rebalance_timer_, kHandOverPoll);
+    control_.loop().schedule(rebalance_timer_, kHandOverPoll);
 }
 
 bool Partitions::is_in_placement() const {
@@ -177,7 +177,7 @@ void Partitions::rebalance() {
     compare_stores();
     roster_->set_status(own_status());
     const bool hand_over_pending = hand_over_next();
-    quorum_.loop().schedule(rebalance_timer_, hand_over_pending ? kHandOverPoll : kIdlePoll);
+    control_.loop().schedule(rebalance_timer_, hand_over_pending ? kHandOverPoll : kIdlePoll);
 }
 
 // Begins to hand over one partition that is placed on another member, unless a handover is in progress.

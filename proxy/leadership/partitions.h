@@ -50,7 +50,7 @@ class Partitions final {
 
     // `candidates` has one entry for each partition, in order, and they must outlive this object. Calls in
     // flight are not cancelled, so `quorum` must be destroyed after this object, before the loop runs again.
-    Partitions(client::Client& quorum, const StoreWatch& stores, Settings settings,
+    Partitions(client::Client& control, const StoreWatch& stores, Settings settings,
                std::vector<Candidate*> candidates);
 
     // Only a healthy member may lead, and partitions are placed only on such members.
@@ -89,7 +89,7 @@ class Partitions final {
     void place();
     bool hand_over_next();
 
-    client::Client& quorum_;
+    client::Client& control_;
     const StoreWatch& stores_;
     const Settings settings_;
     const std::vector<Candidate*> candidates_;

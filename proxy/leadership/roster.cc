@@ -18,11 +18,11 @@ client::WatchOptions watch_all(const std::string& keys) {
 
 }  // namespace
 
-Roster::Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdate on_update)
-    : quorum_(quorum),
+Roster::Roster(client::Client& control, Settings settings, client::Watch::OnUpdate on_update)
+    : control_(control),
       settings_(std::move(settings)),
       prefix_(settings_.keys + "candidates/"),
-      watch_(quorum, watch_all(settings_.keys),
+      watch_(control, watch_all(settings_.keys),
              [this, on_update = std::move(on_update)](const client::WatchUpdate& update) {
                  for (const client::v3::Event& event : update.events)
                      on_event(event);
@@ -33,7 +33,7 @@ Roster::Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdat
 }
 
 Roster::~Roster() {
-    if (writing_ != 0) quorum_.cancel(writing_);
+    if (writing_ != 0) control_.cancel(writing_);
 }
 
 void Roster::set_status(const leadership::MemberStatus& status) {
@@ -75,7 +75,7 @@ void Roster::on_event(const client::v3::Event& event) {
 
     // A process with the same name and a different secret also keeps restoring its own status. The backoff
     // limits how fast the two overwrite each other.
-    if (put && !proven && !backoff_timer_.scheduled()) quorum_.loop().schedule(backoff_timer_, kRosterRetry);
+    if (put && !proven && !backoff_timer_.scheduled()) control_.loop().schedule(backoff_timer_, kRosterRetry);
 }
 
 std::string Roster::own_record() const {
@@ -92,10 +92,10 @@ void Roster::grant() {
     const auto lost = [this](const std::string& reason) {
         log_warning("{}: this sidecar is no longer registered: {}", settings_.group, reason);
         lease_.reset();
-        quorum_.loop().schedule(backoff_timer_, kRosterRetry);
+        control_.loop().schedule(backoff_timer_, kRosterRetry);
     };
     lease_ = std::make_unique<client::Lease>(
-        quorum_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()}, held,
+        control_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()}, held,
         lost);
 }
 
@@ -108,14 +108,14 @@ void Roster::write() {
     put.set_key(prefix_ + settings_.self);
     put.set_value(own_record());
     put.set_lease(lease_->id().value);
-    writing_ = quorum_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
+    writing_ = control_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
         writing_ = 0;
         if (reply.ok()) {
             write();
             return;
         }
         dirty_ = true;
-        quorum_.loop().schedule(backoff_timer_, kRosterRetry);
+        control_.loop().schedule(backoff_timer_, kRosterRetry);
     });
 }
 

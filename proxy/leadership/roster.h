@@ -34,7 +34,7 @@ class Roster final {
 
     // Registers this member and starts the watch. `on_update` gets each update of the group's keys, when
     // statuses() already reflects that update. `quorum` must outlive this object.
-    Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdate on_update);
+    Roster(client::Client& control, Settings settings, client::Watch::OnUpdate on_update);
 
     // Leaves this member's key to expire with its lease.
     ~Roster();
@@ -63,7 +63,7 @@ class Roster final {
     void grant();
     void write();
 
-    client::Client& quorum_;
+    client::Client& control_;
     const Settings settings_;
     const std::string prefix_;  // of all statuses
     leadership::MemberStatus status_;

@@ -17,15 +17,15 @@ client::WatchOptions registry_options(const rollout::Keys& keys) {
 
 }  // namespace
 
-RegistryWatch::RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery,
+RegistryWatch::RegistryWatch(client::Client& control, const rollout::Keys& keys, Discovery& discovery,
                              VersionFiles& files)
-    : loop_(quorum.loop()),
+    : loop_(control.loop()),
       discovery_(discovery),
       files_(files),
       keys_(keys),
       saved_(files.saved_endpoints(keys)),
       watch_(
-          quorum, registry_options(keys), [this](const client::WatchUpdate& update) { on_update(update); },
+          control, registry_options(keys), [this](const client::WatchUpdate& update) { on_update(update); },
           [this](const std::string& reason) { on_error(reason); }) {
     loop_.schedule(*this, kRegistryTimeout);
 }

@@ -17,7 +17,7 @@ namespace outrider::proxy {
 class RegistryWatch final : private Timer {
   public:
     // `quorum`, `discovery` and `files` outlive this object.
-    RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery,
+    RegistryWatch(client::Client& control, const rollout::Keys& keys, Discovery& discovery,
                   VersionFiles& files);
 
   private:

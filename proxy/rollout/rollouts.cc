@@ -12,7 +12,7 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr Duration kQuorumCallTimeout = 4s;
+constexpr Duration kControlCallTimeout = 4s;
 constexpr Duration kResolveTimeout = 5s;
 constexpr Duration kDeregisterTimeout = 500ms;
 // There is no notification when the sidecar becomes ready or a name resolves, so both are polled.
@@ -29,15 +29,15 @@ constexpr Duration kFirstHealth = 3s;
 
 }  // namespace
 
-Rollouts::Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings,
+Rollouts::Rollouts(client::Client& control, Discovery& discovery, const config::Settings& settings,
                    Hooks hooks)
-    : loop_(quorum.loop()),
-      quorum_(quorum),
+    : loop_(control.loop()),
+      control_(control),
       discovery_(discovery),
       keys_{settings.control->prefix, settings.node.service},
       name_(settings.node.name),
       hooks_(std::move(hooks)),
-      seen_(quorum, keys_, name_, [this] { refresh(); }),
+      seen_(control, keys_, name_, [this] { refresh(); }),
       health_due_(uv::read_clock() + kFirstHealth) {}
 
 Result<void> Rollouts::open(const config::Settings& settings) {
@@ -61,7 +61,7 @@ Result<void> Rollouts::open(const config::Settings& settings) {
 void Rollouts::follow_services(const std::set<std::string>& services) {
     std::erase_if(registries_, [&](const auto& known) { return !services.contains(known.first); });
     for (const std::string& wanted : services)
-        registries_.try_emplace(wanted, quorum_, rollout::Keys{keys_.prefix, wanted}, discovery_, files_);
+        registries_.try_emplace(wanted, control_, rollout::Keys{keys_.prefix, wanted}, discovery_, files_);
 }
 
 Rollouts::Text Rollouts::text_of(const std::string& sha256) const {
@@ -82,7 +82,7 @@ void Rollouts::reloaded(const config::Settings& settings) {
 
 void Rollouts::on_timeout(Instant now) {
     if (!own_file_) inspect_own_file();
-    if (quorum_.was_denied()) participant_->on_denied();
+    if (control_.was_denied()) participant_->on_denied();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
     observe_health(now, condition.ready);
@@ -98,7 +98,7 @@ void Rollouts::on_timeout(Instant now) {
     keep_seen(now, condition);
     // Move the watch if the client has switched nodes. Lease renewals detect a stalled node within seconds,
     // long before the watch's own check.
-    if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.picker().pick(now).index) watch();
+    if (watch_ && watch_->streaming() && watch_->endpoint() != control_.picker().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
 
     const Duration interval = condition.ready && lookups_.empty() ? kSlowPoll : kFastPoll;
@@ -155,10 +155,10 @@ void Rollouts::take_lease() {
         if (participant_->presence().registered() && !secret_refused_) failure_.clear();
         set_failure("the registration has ended: " + reason, lease_->secret_refused());
         participant_->presence().on_lease({});
-        loop_.after(uniform(100ms, 500ms, quorum_.picker().random()), [this] { take_lease(); });
+        loop_.after(uniform(100ms, 500ms, control_.picker().random()), [this] { take_lease(); });
         refresh();
     };
-    lease_.emplace(quorum_, client::LeaseOptions{rollout::kLease / 1s}, on_held, on_lost);
+    lease_.emplace(control_, client::LeaseOptions{rollout::kLease / 1s}, on_held, on_lost);
 }
 
 // Each lease gets a new watch: the failure that ended the last lease has probably broken the stream, too.
@@ -170,7 +170,7 @@ void Rollouts::watch() {
         participant_->presence().on_changed();
         refresh();
     };
-    watch_.emplace(quorum_, std::move(options), read_again, read_again);
+    watch_.emplace(control_, std::move(options), read_again, read_again);
 }
 
 void Rollouts::set_failure(const std::string& reason, bool secret_refused) {
@@ -187,7 +187,7 @@ void Rollouts::set_failure(const std::string& reason, bool secret_refused) {
 }
 
 void Rollouts::carry_out(const Participant::SendTxn& ask) {
-    client::transact(quorum_, ask.txn, kQuorumCallTimeout, [this](const Result<rollout::TxnResult>& reply) {
+    client::transact(control_, ask.txn, kControlCallTimeout, [this](const Result<rollout::TxnResult>& reply) {
         if (closed_) return;
         rollout::Presence& presence = participant_->presence();
         if (reply) {
@@ -207,7 +207,7 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
             // If the older process is still alive, revoking its lease tells it that its name was taken over.
             client::v3::LeaseRevokeRequest revoke;
             revoke.set_id(older.lease.value);
-            quorum_.call(revoke, {}, [](const auto&) {});
+            control_.call(revoke, {}, [](const auto&) {});
         }
         refresh();
     });
@@ -272,13 +272,13 @@ void Rollouts::on_offer(const swim::Effects::Offer& offer) {
 
 void Rollouts::carry_out(const Participant::Fetch& fetch) {
     if (gossip_ == nullptr) {
-        fetch_from_quorum(fetch.id);
+        fetch_from_control_plane(fetch.id);
         return;
     }
     gossip_->fetch_text(fetch.id.sha256, [this, id = fetch.id](Text text) {
         if (closed_) return;
         if (!text || rollout::sha256_of(*text) != id.sha256) {
-            fetch_from_quorum(id);
+            fetch_from_control_plane(id);
             return;
         }
         participant_->on_text(loop_.now(), id, std::move(text));
@@ -286,10 +286,10 @@ void Rollouts::carry_out(const Participant::Fetch& fetch) {
     });
 }
 
-void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
+void Rollouts::fetch_from_control_plane(const rollout::VersionId& id) {
     const store::TxnRequest read{
         .compare = {}, .success = {rollout::get(keys_.version(id.number))}, .failure = {}};
-    client::transact(quorum_, read, kQuorumCallTimeout, [this, id](const Result<rollout::TxnResult>& reply) {
+    client::transact(control_, read, kControlCallTimeout, [this, id](const Result<rollout::TxnResult>& reply) {
         participant_->on_text(loop_.now(), id,
                               reply ? Text(keys_.view_of(*reply).versions[id.number]->text) : std::nullopt);
         refresh();

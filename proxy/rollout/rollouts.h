@@ -69,7 +69,7 @@ class Rollouts final : private Timer {
     using Text = std::optional<std::string>;
 
     // `settings` must have [control] and node.service.
-    Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
+    Rollouts(client::Client& control, Discovery& discovery, const config::Settings& settings, Hooks hooks);
 
     // Reads the directory node.state, and begins to register. It fails as VersionFiles::open() does. Call
     // this first, and before discovery is configured.
@@ -126,7 +126,7 @@ class Rollouts final : private Timer {
     void carry_out(const Participant::Check& check);
     void carry_out(const Participant::Save& save);
     void carry_out(const Participant::Serve& serve);
-    void fetch_from_quorum(const rollout::VersionId& id);
+    void fetch_from_control_plane(const rollout::VersionId& id);
     void announce(Instant now);
     void end_lookups(Instant now);
     void observe_health(Instant now, bool ready);
@@ -141,7 +141,7 @@ class Rollouts final : private Timer {
     void finish();
 
     uv::Loop& loop_;
-    client::Client& quorum_;
+    client::Client& control_;
     Discovery& discovery_;
     const rollout::Keys keys_;
     const std::string name_;

@@ -18,11 +18,11 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
     if (ended_ || registered == written_for_ || now < not_before_) return;
     const auto start_over = [this](bool lease_lost) {
         written_for_ = {};
-        not_before_ = quorum_.loop().now() + kSeenRetry;
+        not_before_ = control_.loop().now() + kSeenRetry;
         if (lease_lost) lease_.reset();
     };
     if (!lease_) {
-        lease_.emplace(quorum_, client::LeaseOptions{rollout::kSeenLease / 1s}, changed_,
+        lease_.emplace(control_, client::LeaseOptions{rollout::kSeenLease / 1s}, changed_,
                        [start_over](const std::string&) { start_over(/*lease_lost=*/true); });
     }
     if (!lease_->held()) return;
@@ -34,7 +34,7 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
     const store::TxnRequest txn{.compare = {still_registered},
                                 .success = {rollout::put(key_, rollout::encode(registration), lease_->id())},
                                 .failure = {}};
-    client::transact(quorum_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
+    client::transact(control_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
         // A control plane that was restored from a backup does not know the lease. Start over now, because
         // the next renewal may be 20 minutes away.
         if (!reply) start_over(reply.error().code == Error::Code::kNotFound);

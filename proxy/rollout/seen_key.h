@@ -17,9 +17,9 @@ class SeenKey {
   public:
     // `changed` runs when the lease is granted, so that the owner calls keep() again. It also runs when a
     // release has ended.
-    SeenKey(client::Client& quorum, const rollout::Keys& keys, const std::string& name,
+    SeenKey(client::Client& control, const rollout::Keys& keys, const std::string& name,
             std::function<void()> changed)
-        : quorum_(quorum),
+        : control_(control),
           key_(keys.seen() + name),
           registry_key_(keys.registry() + name),
           changed_(std::move(changed)) {}
@@ -37,7 +37,7 @@ class SeenKey {
     void close();
 
   private:
-    client::Client& quorum_;
+    client::Client& control_;
     const std::string key_;
     const std::string registry_key_;
     const std::function<void()> changed_;

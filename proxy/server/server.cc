@@ -30,7 +30,7 @@ constexpr Duration kStorePollInterval = 5ms;
 // With a memory limit, the memory budget is adjusted this often to the key stores' memory use.
 constexpr Duration kBudgetInterval = 250ms;
 
-client::ClientOptions quorum_options(const config::Settings& settings,
+client::ClientOptions control_client_options(const config::Settings& settings,
                                      std::shared_ptr<const tls::Identity> identity) {
     client::ClientOptions out;
     out.tls = {.mode = settings.control->tls,
@@ -372,8 +372,8 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
     }
 
     if (settings.control)
-        quorum_ = std::make_unique<client::Client>(loop_, quorum_options(settings, certificates_.identity()));
-    return leadership_->start(settings, listeners, quorum_.get());
+        control_ = std::make_unique<client::Client>(loop_, control_client_options(settings, certificates_.identity()));
+    return leadership_->start(settings, listeners, control_.get());
 }
 
 void Server::check_leaders_health() {
@@ -588,7 +588,7 @@ void Server::close_parts(Duration span_flush_timeout) {
     gossip_.reset();
     leader_poll_.close();
     leadership_->close();
-    quorum_.reset();
+    control_.reset();
     traces_->close(span_flush_timeout, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
 }
 

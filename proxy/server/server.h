@@ -141,7 +141,7 @@ class Server {
     Registry& metrics() { return *metrics_; }
     const Discovery& discovery() const { return *discovery_; }
     const HealthChecker& health() const { return *health_; }
-    client::Client* quorum() const { return quorum_.get(); }  // null without [control]
+    client::Client* control() const { return control_.get(); }  // null without [control]
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control] or node.service
     Pauses& pauses() { return *pauses_; }
@@ -270,7 +270,7 @@ class Server {
     DescriptorBudget descriptors_;
     std::unique_ptr<HealthChecker> health_;
     std::unique_ptr<Stores> stores_;
-    std::unique_ptr<client::Client> quorum_;  // null without [control]
+    std::unique_ptr<client::Client> control_;  // null without [control]
     std::unique_ptr<Leadership> leadership_;
     LeaderPoll leader_poll_{loop_, certificates_.identity()};
     std::unique_ptr<Discovery> discovery_;

@@ -22,7 +22,7 @@ std::string listener_key(const config::ListenerSettings& l) {
 }
 
 // rollout_keys is the only setting in [control] that a reload can change.
-std::optional<config::QuorumSettings> without_rollout_keys(std::optional<config::QuorumSettings> control) {
+std::optional<config::ControlClientSettings> without_rollout_keys(std::optional<config::ControlClientSettings> control) {
     if (control) control->rollout_keys.clear();
     return control;
 }

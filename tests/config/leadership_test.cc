@@ -101,19 +101,19 @@ TEST(ConfigLeadership, MistakesSayWhatToDo) {
 }  // namespace
 constexpr std::string_view kMembers =
     "members = { a = \"10.0.0.1:7946\", b = \"10.0.0.2:7946\", c = \"c.ledger:7946\" }";
-constexpr std::string_view kQuorum = "[control]\nendpoints = [\"core-0:2379\"]\n";
+constexpr std::string_view kControlPlane = "[control]\nendpoints = [\"core-0:2379\"]\n";
 
 TEST(ConfigLeadership, AGroupNeedsNoRouteAndNoListener) {
     const std::string_view votes = kRight.substr(0, kRight.find("[[listener]]"));
-    const std::string by_quorum = std::string(kQuorum) +
+    const std::string by_control_plane = std::string(kControlPlane) +
                                   "[leadership.jobs]\nsecret = \"0123456789abcdef0123456789abcdef\"\nbackend "
                                   "= \"control\"\nstandby = \"cold\"\n";
-    for (const std::string& file : {std::string(votes), by_quorum}) {
+    for (const std::string& file : {std::string(votes), by_control_plane}) {
         const LoadResult result = parse_text(file);
         EXPECT_TRUE(result.settings);
         EXPECT_THAT(lines_of(result), testing::IsEmpty());
     }
-    EXPECT_THAT(lines_of(parse_text(by_quorum + "partitions = 4\npartition_by = \"path:1\"\n")),
+    EXPECT_THAT(lines_of(parse_text(by_control_plane + "partitions = 4\npartition_by = \"path:1\"\n")),
                 testing::Contains(HasSubstr("cannot be used with partitions")));
 }
 
@@ -128,7 +128,7 @@ TEST(ConfigLeadership, TheEndpointsOfAControlPlaneMayBeUrls) {
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
     constexpr bool kHttps = true;
     constexpr bool kHttp = false;
-    const std::vector<QuorumEndpoint> expected{{{"a", 1}, kHttp}, {{"::1", 2}, kHttps}, {{"c", 3}, kHttp}};
+    const std::vector<ControlEndpoint> expected{{{"a", 1}, kHttp}, {{"::1", 2}, kHttps}, {{"c", 3}, kHttp}};
     EXPECT_EQ(result.settings->control->endpoints, expected);
     EXPECT_EQ(parse_text(to_toml(*result.settings, Secrets::kShow)).settings, result.settings);
 
@@ -145,7 +145,7 @@ TEST(ConfigLeadership, AGroupWithAControlPlaneNeedsNoMembersAndNoState) {
     std::string file = but(kMembers, "backend = \"control\"");
     const std::size_t state = file.find("state = ");
     file.replace(state, file.find('\n', state) - state, "address = \"10.0.0.7\"");
-    const LoadResult result = parse_text(file + std::string(kQuorum));
+    const LoadResult result = parse_text(file + std::string(kControlPlane));
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
     EXPECT_EQ(result.settings->control->prefix, "outrider/");
     const LoadResult again = parse_text(to_toml(*result.settings, Secrets::kShow));
@@ -156,17 +156,17 @@ TEST(ConfigLeadership, AGroupWithAControlPlaneNeedsNoMembersAndNoState) {
     for (const char* address : {"127.0.0.1", "ledger.shop", "0.0.0.0"}) {
         std::string other = file;
         other.replace(other.find("10.0.0.7"), 8, address);
-        EXPECT_THAT(lines_of(parse_text(other + std::string(kQuorum))),
+        EXPECT_THAT(lines_of(parse_text(other + std::string(kControlPlane))),
                     testing::Contains(HasSubstr("needs the IP address of this machine in [node] address")));
     }
     const auto with = [&](std::string_view text, std::string_view by) {
         return lines_of(
-            parse_text(std::string(file).replace(file.find(text), text.size(), by) + std::string(kQuorum)));
+            parse_text(std::string(file).replace(file.find(text), text.size(), by) + std::string(kControlPlane)));
     };
     EXPECT_THAT(with("0.0.0.0:8080", "127.0.0.1:8080"), testing::Contains(HasSubstr("is on loopback")));
     EXPECT_THAT(with("10.0.0.7", "fd00::7"), testing::Contains(HasSubstr("accepts only IPv4")));
     EXPECT_THAT(lines_of(parse_text(but(kMembers, std::string(kMembers) + "\nbackend = \"control\"") +
-                                    std::string(kQuorum))),
+                                    std::string(kControlPlane))),
                 testing::Contains(HasSubstr("members: is not used with backend")));
 }
 

@@ -17,7 +17,7 @@ from email.utils import parsedate_to_datetime
 from harness import Process, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.control.quorum import token_field
+from harness.control.control_plane import token_field
 from harness.sidecar import run, wait_until
 
 ALL = b"\0"

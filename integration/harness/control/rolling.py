@@ -21,22 +21,22 @@ class RollingRestarts:
     that the nodes, the sidecars and `ctl` start with.
     """
 
-    def __init__(self, quorum, control, program=PROGRAM):
-        self.quorum, self.control = quorum, control
-        self.group = Group(lease=10, hold="30s", quorum=quorum)
+    def __init__(self, control_plane, control, program=PROGRAM):
+        self.control_plane, self.control = control_plane, control
+        self.group = Group(lease=10, hold="30s", control_plane=control_plane)
         self.tables = ""
         for sidecar in self.group.sidecars:
             sidecar.base = sidecar.body
             self._configure(sidecar)
-        for process in *quorum.nodes, *self.group.sidecars:
+        for process in *control_plane.nodes, *self.group.sidecars:
             process.program = program
         self.ctl = program, control["secret"], []
         self.puts, self.stopping = [], threading.Event()
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
-            stack.callback(self.quorum.stop)
-            self.quorum.start()
+            stack.callback(self.control_plane.stop)
+            self.control_plane.start()
             settle(stack.enter_context(self.group))
             self.writers = stack.enter_context(Writers(self.group, pause=0.02))
             self.putting = stack.enter_context(concurrent.futures.ThreadPoolExecutor(1)).submit(self._put)
@@ -56,14 +56,14 @@ class RollingRestarts:
         self.group.assert_writes_once_in_order(self.writers.acknowledged())
 
     def restart_nodes(self, program=PROGRAM, **settings):
-        peers = len(self.quorum.nodes) - 1
-        for node in self.quorum.nodes:
+        peers = len(self.control_plane.nodes) - 1
+        for node in self.control_plane.nodes:
             node.stop_keeping_data()
             node.program = program
             node.settings.update(settings)
             node.start()
             wait_until(lambda: all(one.metric("outrider_control_peers_connected") == peers
-                                   for one in self.quorum.nodes), what="connections between all nodes")
+                                   for one in self.control_plane.nodes), what="connections between all nodes")
             self._await_writes()
 
     def restart_sidecars(self, program=PROGRAM, tables="", **control):
@@ -91,7 +91,7 @@ class RollingRestarts:
         for number in itertools.takewhile(lambda _: not self.stopping.wait(0.05), itertools.count()):
             program, secret, options = self.ctl
             self.puts.append(subprocess.run(
-                [program, "ctl", "--endpoints", self.quorum.endpoints, "--timeout", "30s", *options,
+                [program, "ctl", "--endpoints", self.control_plane.endpoints, "--timeout", "30s", *options,
                  "kv", "put", "counter", str(number)],
                 env={**os.environ, "OUTRIDER_CONTROL_SECRET": secret}, capture_output=True, text=True,
                 timeout=DEADLINE))

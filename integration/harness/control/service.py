@@ -84,7 +84,7 @@ class Instance(Sidecar):
         self.passing = threading.Event()
         self.passing.set()
         self.relays = [Relay(links.address(0) if self.network else self.host, port, self.passing)
-                       for port in owner.quorum.ports]
+                       for port in owner.control_plane.ports]
         self.node = toml_table("[node]", {"name": member, "service": service, "address": self.host,
                                           "state": str(self.state)})
         self.control = toml_table("[control]", {"endpoints": [relay.address for relay in self.relays]})
@@ -155,14 +155,14 @@ class Service:
     """Owns the control plane and all processes. `size` is the number of sidecars that start() runs by
     default."""
 
-    def __init__(self, quorum, size=3, network=None):
-        self.quorum, self.size, self.network = quorum, size, network
+    def __init__(self, control_plane, size=3, network=None):
+        self.control_plane, self.size, self.network = control_plane, size, network
         self.sidecars, self.all_sidecars, self.commands = [], [], []
         self.ctl_program = PROGRAM
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="service-"))
 
     def __enter__(self):
-        self.quorum.start()
+        self.control_plane.start()
         return self
 
     def __exit__(self, kind, error, _):
@@ -179,7 +179,7 @@ class Service:
                 shutil.rmtree(process.directory)
                 for relay in getattr(process, "relays", ()):
                     relay.socket.shutdown(socket.SHUT_RDWR)
-            self.quorum.stop()
+            self.control_plane.stop()
             shutil.rmtree(self.directory)
 
     def new(self, name, routes=says("own"), service="ledger"):
@@ -207,11 +207,11 @@ class Service:
             sidecar.passing.set()
 
     def keys(self, directory):
-        found = self.quorum.ok("/v3/kv/range", under(f"outrider/{directory}/ledger/")).get("kvs", [])
+        found = self.control_plane.ok("/v3/kv/range", under(f"outrider/{directory}/ledger/")).get("kvs", [])
         return {plain(kv["key"]).rpartition("/")[2]: json.loads(plain(kv["value"])) for kv in found}
 
     def ctl(self, *words):
-        self.commands.append(Command([self.ctl_program, "ctl", "--endpoints", self.quorum.endpoints,
+        self.commands.append(Command([self.ctl_program, "ctl", "--endpoints", self.control_plane.endpoints,
                                       "rollout", *map(str, words), "--service", "ledger"]))
         return self.commands[-1].start()
 
@@ -268,23 +268,23 @@ class Service:
                 thread.join()
 
     def back_up(self):
-        self._tool("save", "--endpoints", self.quorum.endpoints)
+        self._tool("save", "--endpoints", self.control_plane.endpoints)
 
     def restore(self):
         """Restores the control plane's only node from the backup, using the restore command of etcd or
         outrider."""
-        node = self.quorum.members[0]
+        node = self.control_plane.members[0]
         node.kill()
         shutil.rmtree(node.directory / "data")
         peer = f"http://127.0.0.1:{node.peer_port}"
-        if self.quorum.kind == "etcd":
+        if self.control_plane.kind == "etcd":
             self._tool("restore", "--data-dir", node.directory / "data", "--name", "m0", "--initial-cluster",
                        f"m0={peer}", "--initial-advertise-peer-urls", peer)
         else:
             self._tool("restore", "--config", node.directory / "control.toml", "--revision", str(10**15))
-        self.quorum.restart(0)
+        self.control_plane.restart(0)
 
     def _tool(self, verb, *words):
-        tool = ["etcdctl"] if self.quorum.kind == "etcd" else [PROGRAM, "ctl"]
+        tool = ["etcdctl"] if self.control_plane.kind == "etcd" else [PROGRAM, "ctl"]
         subprocess.run([*tool, "snapshot", verb, self.directory / "backup", *words], check=True,
                        stdout=subprocess.DEVNULL, timeout=DEADLINE)

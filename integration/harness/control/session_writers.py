@@ -9,7 +9,7 @@ import random
 import threading
 
 from harness.clock import DEADLINE
-from harness.control.quorum import Refused, text
+from harness.control.control_plane import Refused, text
 from harness.sidecar import wait_until
 
 SHARED = "count/shared"

@@ -1,7 +1,7 @@
 """A control-plane node with a certificate."""
 import http.client
 
-from harness.control.quorum import ControlNode
+from harness.control.control_plane import ControlNode
 from harness.protocols.pki import ADMIN, DOMAIN, ROOT, client_context, tls_section
 
 CORE = ROOT.issue(f"{DOMAIN}/core", "localhost", "127.0.0.1")

@@ -63,9 +63,9 @@ class Group:
     vote. `leadership` holds further settings of [leadership.ledger].
     """
 
-    def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, quorum=None, health=QUICK_CHECK,
+    def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, control_plane=None, health=QUICK_CHECK,
                  **leadership):
-        self.quorum = quorum
+        self.control_plane = control_plane
         # None selects a setting's default.
         times = {name: value for name, value in (("lease", lease and f"{lease:g}s"), ("hold", hold)) if value}
         self.ledgers = [kind() for _ in NAMES]
@@ -82,11 +82,11 @@ class Group:
             sidecar = Sidecar("", workers=WORKERS, prefix=prefix)
             sidecar.member, sidecar.peer_port = name, members[name].partition(":")[2]
             sidecar.ledger = ledger
-            agreement = {"backend": "control"} if self.quorum else {"members": members}
+            agreement = {"backend": "control"} if self.control_plane else {"members": members}
             sidecar.body = (
                 toml_table("[node]", {"name": name, "state": str(sidecar.directory / "state")})
-                + (toml_table("[control]", {"endpoints": self.quorum.endpoints.split(","),
-                                            "prefix": self.keys}) if self.quorum else "")
+                + (toml_table("[control]", {"endpoints": self.control_plane.endpoints.split(","),
+                                            "prefix": self.keys}) if self.control_plane else "")
                 + toml_table("[leadership.ledger]", {"secret": SECRET, **times, **leadership, **agreement})
                 + route("ledger", cluster="app", leader_guard="ledger")
                 + cluster("app", ledger.port, health=health))

@@ -6,7 +6,7 @@ from harness import free_port, toml_table
 from harness.clock import DEADLINE
 from harness.control.coordination import KINDS, put
 from harness.control.gossip_group import KEY
-from harness.control.quorum import ControlNode
+from harness.control.control_plane import ControlNode
 from harness.control.service import Service, says
 from harness.protocols.pki import DOMAIN, ROOT, tls_section
 from harness.sidecar import Sidecar, app, cluster, route, wait_until

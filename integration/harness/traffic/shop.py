@@ -55,12 +55,12 @@ class ReplicatedShop(contextlib.ExitStack):
     route has a `leader_guard`, the second sidecar leads at the start.
     """
 
-    def __init__(self, settings, surrounding, quorum):
+    def __init__(self, settings, surrounding, control_plane):
         super().__init__()
         self.settings = settings
         self.surrounding = surrounding
-        self.quorum = quorum
-        self.quorum_prefix = f"{uuid.uuid4()}/"
+        self.control_plane = control_plane
+        self.control_prefix = f"{uuid.uuid4()}/"
         self.has_leader = "leader_guard" in settings["route"]
         self.executions = []
         self.sent = []  # (Order, future Reply)
@@ -91,8 +91,8 @@ class ReplicatedShop(contextlib.ExitStack):
                 + route("rest", cluster="app")
                 + cluster("app", application.port, **self.settings["cluster"]))
         if self.has_leader:
-            body += toml_table("[control]", {"endpoints": [self.quorum.endpoints],
-                                             "prefix": self.quorum_prefix})
+            body += toml_table("[control]", {"endpoints": [self.control_plane.endpoints],
+                                             "prefix": self.control_prefix})
             body += toml_table("[leadership.shop]", {"backend": "control", "secret": SECRET, "lease": "1m"})
         sidecar = Sidecar(body, inbound=self.settings["listener"], drain={"timeout": "1m"})
         self.enter_context(sidecar)

@@ -10,7 +10,7 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.control.quorum import Quorum
+from harness.control.control_plane import ControlPlane
 from harness.idempotency.keyed import post
 from harness.leadership.ledger_group import Group
 from harness.monitoring.exposition import scrape, severities
@@ -242,11 +242,11 @@ def test_a_dead_node_of_the_control_plane_is_an_alert_also_behind_one_address():
                                               "state": str(sidecar.directory / "state")})
         return sidecar
 
-    quorum = Quorum()
+    control_plane = ControlPlane()
     try:
-        quorum.start()
-        dead = quorum.followers()[0]
-        with knows(quorum.nodes) as knows_all, knows([quorum.leader()]) as knows_one:
+        control_plane.start()
+        dead = control_plane.followers()[0]
+        with knows(control_plane.nodes) as knows_all, knows([control_plane.leader()]) as knows_one:
             wait_until(lambda: not alerts(knows_all) and not alerts(knows_one), DEADLINE, "no alert", 0.1)
             dead.kill()
             for sidecar, text in (knows_all, f":{dead.port} is not responding"), (knows_one, dead.node_name):
@@ -255,4 +255,4 @@ def test_a_dead_node_of_the_control_plane_is_an_alert_also_behind_one_address():
             dead.start()
             wait_until(lambda: not alerts(knows_all), DEADLINE, "the return", 0.1)
     finally:
-        quorum.stop(check=False)
+        control_plane.stop(check=False)

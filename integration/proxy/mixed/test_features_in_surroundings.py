@@ -347,7 +347,7 @@ def fates_in(shop):
     return {name: Fate(len(orders[name]), executed[name], statuses[name]) for name in orders}
 
 
-def play(row, column, quorum, *, with_feature):
+def play(row, column, control_plane, *, with_feature):
     def prove(condition):
         if with_feature:
             wait_until(condition, what="the feature's effect")
@@ -360,7 +360,7 @@ def play(row, column, quorum, *, with_feature):
                 for table in ("listener", "route", "cluster")}
     for key in surrounding.route.keys() - of_feature.get("route", {}).keys():
         settings["route"][key] = surrounding.route[key]
-    with ReplicatedShop(settings, surrounding, quorum) as shop:
+    with ReplicatedShop(settings, surrounding, control_plane) as shop:
         shop.open()
         scene(shop, prove)
         wait_until(surrounding.occurred, what="the surrounding's trace")
@@ -386,17 +386,17 @@ def cell(row, column):
 
 
 @pytest.fixture(scope="module")
-def quorum():
+def control_plane():
     with OutriderCluster(size=1) as one:
         yield one
 
 
 @pytest.mark.parametrize("column", SURROUNDINGS)
 @pytest.mark.parametrize("row", FEATURES)
-def test_a_feature_changes_only_what_the_table_says(row, column, quorum):
-    plain = play(row, column, quorum, with_feature=False)
+def test_a_feature_changes_only_what_the_table_says(row, column, control_plane):
+    plain = play(row, column, control_plane, with_feature=False)
     assert all(fate.executed >= fate.wanted for (_, item), fate in plain.items() if item != BAD_ITEM), plain
-    featured = play(row, column, quorum, with_feature=True)
+    featured = play(row, column, control_plane, with_feature=True)
     changed = {name: (plain[name], featured[name]) for name in plain if plain[name] != featured[name]}
     counts = collections.Counter(difference(*fates) for fates in changed.values())
     found = ", ".join(f"{count} {word}" for word, count in sorted(counts.items())) or "same"

@@ -435,7 +435,7 @@ TEST_F(SignedShell, AProposalCannotBeWidenedCommittedOrReplayedByTheControlPlane
     quorum_has(keys.next(), encode(wider));
     EXPECT_EQ(core->report().why, Lines{std::string(kNotSigned)});
     quorum_has(keys.current(), encode(Current{next.id, 0, "/" + next.signature}));
-    EXPECT_TRUE(core->distrusts_quorum());
+    EXPECT_TRUE(core->distrusts_control_plane());
     EXPECT_EQ(core->serving(), Version{});
     offer(commit(2, "two"), "two");
     quorum_has(keys.next(), encode(next));

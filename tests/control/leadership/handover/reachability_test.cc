@@ -18,7 +18,7 @@ using testing::IsEmpty;
 
 constexpr Duration kLease = 3s;
 constexpr Duration kStep = kLease / 10;
-enum Backend : std::uint8_t { kMembers, kQuorum, kPartitions, kKubernetes };
+enum Backend : std::uint8_t { kMembers, kControlPlane, kPartitions, kKubernetes };
 
 // Members exchange statuses without delay. A probe over a cut link ends at its timeout.
 struct Group {
@@ -118,7 +118,7 @@ struct Group {
 };
 
 class EachBackend : public testing::TestWithParam<Backend> {};
-INSTANTIATE_TEST_SUITE_P(Reachability, EachBackend, testing::Values(kMembers, kQuorum, kPartitions));
+INSTANTIATE_TEST_SUITE_P(Reachability, EachBackend, testing::Values(kMembers, kControlPlane, kPartitions));
 
 TEST_P(EachBackend, HealthyGroupProbesOnlyItsLeaderAndKeepsItsStatuses) {
     Group group(GetParam());
@@ -274,7 +274,7 @@ TEST(Reachability, AMemberThatDoesNotHearTheLeaderOfTheOthersIsUnready) {
 }
 
 TEST(Reachability, AMemberThatMissedAChangeInTheControlPlaneIsUnready) {
-    Group group(kQuorum);
+    Group group(kControlPlane);
     group.run(kLease);
     group.elect({"c"});
     group.members.at("b").knows = {"a"};

@@ -135,8 +135,8 @@ MemberStatus largest_status(std::size_t name_bytes, std::size_t others) {
 }
 
 TEST(StatusWire, TheLargestStatusArrives) {
-    const MemberStatus by_quorum = largest_status(kNodeNameBytesMax, MemberSet::kSizeMax);
-    EXPECT_EQ(decode_status(encode(by_quorum)), by_quorum);
+    const MemberStatus by_control_plane = largest_status(kNodeNameBytesMax, MemberSet::kSizeMax);
+    EXPECT_EQ(decode_status(encode(by_control_plane)), by_control_plane);
     const StatusMessage by_datagram{.group = std::string(kNameBytesMax, 'g'),
                                     .boot = ~0ull,
                                     .version = ~0ull,

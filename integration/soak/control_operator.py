@@ -1,4 +1,4 @@
-"""Adds a simulated operator to the faults of quorum_view.py. The operator takes these steps in any order:
+"""Adds a simulated operator to the faults of control_view.py. The operator takes these steps in any order:
 
   backup   saves a backup under load, often while the first endpoint is cut off
   restore  restores any earlier backup, often while one node keeps running with its old data
@@ -6,7 +6,7 @@
   move     gives a node a new address, and leaves the other nodes' files outdated
   replace  removes a node with its data, and adds an empty one
 
-A restore breaks the single order of writes that quorum_view.py checks. Instead, each write has its own key,
+A restore breaks the single order of writes that control_view.py checks. Instead, each write has its own key,
 and these rules must hold:
 
   * Every node has each acknowledged write, unless the operator restored a backup that began before the write.
@@ -24,10 +24,10 @@ import threading
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.control.quorum import Refused, ctl_at, proposed_revision, text
-from harness.control.quorum_clients import History
-from harness.control.quorum_history import Call
-from harness.control.quorum_torture import Killer, World, names
+from harness.control.control_plane import Refused, ctl_at, proposed_revision, text
+from harness.control.control_clients import History
+from harness.control.control_history import Call
+from harness.control.control_torture import Killer, World, names
 from harness.sidecar import wait_until
 
 STEPS = ("backup", "restore", "rescue", "move", "replace")
@@ -45,7 +45,7 @@ def eventually(call, what):
 class Operator(Killer):
     def __init__(self, world, history, options):
         super().__init__(world, history, options)
-        self.nodes, self.relay = world.nodes, world.quorum.relay
+        self.nodes, self.relay = world.nodes, world.control_plane.relay
         self.save_options = ["--stale"] * (options.broken == "stale")
         self.files = (self.nodes[0].directory / f"{number}.snap" for number in itertools.count())
         self.backups = []  # (file, keys that it must have)
@@ -117,7 +117,7 @@ class Operator(Killer):
             for node in order:
                 if not node.alive():
                     node.start()
-            self.world.quorum.leader(among=order[late:])
+            self.world.control_plane.leader(among=order[late:])
         header = order[0].status()["header"]
         self.former.add(self.cluster)
         self.cluster = header["cluster_id"]

@@ -1,20 +1,20 @@
-"""Runs quorum_view.py briefly, and shows that it detects violations. For long runs, see `python3 -m
+"""Runs control_view.py briefly, and shows that it detects violations. For long runs, see `python3 -m
 soak.quorum_view --help` and scripts/soak."""
 import subprocess
 import sys
 
 import pytest
 
-from harness.control.quorum_history import Call, violations
-from harness.control.quorum_leases import TTL, Lease, check_leases
-from soak import quorum_view
+from harness.control.control_history import Call, violations
+from harness.control.control_leases import TTL, Lease, check_leases
+from soak import control_view
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 def run(rng, *arguments, seconds=5):
     """Returns the summary and the violations of a run of about `seconds`."""
-    return quorum_view.check(quorum_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds",
+    return control_view.check(control_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds",
                                                 str(seconds), *arguments]))
 
 
@@ -137,7 +137,7 @@ def test_linearizable_with_slow_disks_and_wrong_clocks(rng, report):
 
 def test_linearizable_under_network_faults(rng, report):
     """Runs in a separate process, because it moves into another network namespace."""
-    done = subprocess.run([sys.executable, "-B", "-m", quorum_view.__name__,
+    done = subprocess.run([sys.executable, "-B", "-m", control_view.__name__,
                            "--seed", str(rng.randrange(1 << 32)), "--seconds", "2", "--faults", "link"],
                           capture_output=True, text=True, timeout=300)
     if done.returncode == 3:

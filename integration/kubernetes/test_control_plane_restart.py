@@ -12,12 +12,12 @@ import yaml
 import pytest
 
 from harness.control.coordination import b64, put, under
-from harness.control.quorum import QUORUM_SECRET, token_field
+from harness.control.control_plane import CONTROL_SECRET, token_field
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 MANIFEST = pathlib.Path(__file__).parents[2] / "deploy/kubernetes/control.yaml"
-QUORUM = "statefulset/outrider-control"
+CONTROL_PLANE = "statefulset/outrider-control"
 # Without a majority, writes would stop until the old address expires from the DNS cache, which takes up to 30
 # s.
 PAUSE_MAX = 5
@@ -28,7 +28,7 @@ def call(namespace, address, path, body):
     connection = http.client.HTTPConnection(*address, timeout=1)
     with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
         with namespace.server.network():
-            connection.request("POST", path, json.dumps(body), token_field(QUORUM_SECRET))
+            connection.request("POST", path, json.dumps(body), token_field(CONTROL_SECRET))
         response = connection.getresponse()
         return json.load(response) if response.status == 200 else None
     return None
@@ -39,14 +39,14 @@ def test_writes_go_on_during_two_rolling_restarts(cluster_namespace):
     objects = list(yaml.safe_load_all(MANIFEST.read_text()))
     objects[-1]["spec"]["template"]["spec"]["containers"][0]["image"] = namespace.server.outrider_image()
     namespace.kubectl("create", "secret", "generic", "outrider-control",
-                      f"--from-literal=secret={QUORUM_SECRET}")
+                      f"--from-literal=secret={CONTROL_SECRET}")
     namespace.apply(objects)
-    namespace.rollout(QUORUM)
+    namespace.rollout(CONTROL_PLANE)
     address = namespace.address("outrider-control-api", 2379)
 
     def restart():
-        namespace.kubectl("rollout", "restart", QUORUM)
-        namespace.rollout(QUORUM)
+        namespace.kubectl("rollout", "restart", CONTROL_PLANE)
+        namespace.rollout(CONTROL_PLANE)
 
     written = set()
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
@@ -64,5 +64,5 @@ def test_writes_go_on_during_two_rolling_restarts(cluster_namespace):
             print(f"the restart took {times[-1] - times[0]:.0f} s; writes paused for at most {pause:.1f} s")
             assert pause < PAUSE_MAX
     status, body = namespace.fetch(*address, "/v3/kv/range", "POST", json.dumps(under("k/")),
-                                   token_field(QUORUM_SECRET))
+                                   token_field(CONTROL_SECRET))
     assert status == 200 and written <= {kv["key"] for kv in json.loads(body)["kvs"]}

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from harness.control.quorum import Quorum
+from harness.control.control_plane import ControlPlane
 from harness.kubernetes import TIMEOUT, ApiServer
 from harness.sidecar import wait_until
 
@@ -15,12 +15,12 @@ STREAMING_LIST = "?watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resou
 
 @pytest.fixture(scope="module")
 def api_server():
-    quorum = Quorum().start()
+    control_plane = ControlPlane().start()
     try:
-        with ApiServer(store=",".join(f"http://127.0.0.1:{node.port}" for node in quorum.nodes)) as server:
+        with ApiServer(store=",".join(f"http://127.0.0.1:{node.port}" for node in control_plane.nodes)) as server:
             yield server
     finally:
-        quorum.stop()
+        control_plane.stop()
 
 
 def create(namespace, plural, name, **more):

@@ -15,7 +15,7 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.sidecar import run, wait_until
 
-QUORUM_SECRET = "the tests' secret, with: 32 characters or more"
+CONTROL_SECRET = "the tests' secret, with: 32 characters or more"
 
 
 def token_field(secret):
@@ -223,7 +223,7 @@ class Stream:
         self.close()
 
 
-class Quorum:
+class ControlPlane:
     """Nodes that bootstrap a cluster together."""
 
     def __init__(self, count=3, kind=ControlNode, **settings):

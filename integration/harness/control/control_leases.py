@@ -3,7 +3,7 @@
 A lease lives at least its TTL from the start of any acknowledged renewal, because the leader resets
 its timer after that moment. Killed, paused and new leaders and wall clock jumps must not shorten
 it. If a leader's monotonic clock runs fast, the lease may be shorter by the clock's error.
-quorum_view.py checks that every lease ends.
+control_view.py checks that every lease ends.
 """
 import dataclasses
 import http.client
@@ -12,7 +12,7 @@ import random
 import threading
 
 from harness import clock
-from harness.control.quorum import text
+from harness.control.control_plane import text
 
 PREFIX = "q/lease."
 TTL = 2

@@ -7,8 +7,8 @@ import random
 import threading
 
 from harness import clock
-from harness.control.quorum import Refused, raw, text
-from harness.control.quorum_history import WRITES, Call
+from harness.control.control_plane import Refused, raw, text
+from harness.control.control_history import WRITES, Call
 
 KEYS = [f"q/{i}" for i in range(8)]
 ACTION_PERCENT = {"put": 30, "delete": 6, "transaction": 10, "cas": 20, "read": 24, "serializable": 10}

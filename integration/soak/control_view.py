@@ -14,13 +14,13 @@ These faults run one at a time:
   clock      wall clocks jump by up to days; monotonic clocks run 5 % fast or slow (faulty_clock.py)
   link       packets are dropped or delayed, or an interface goes down (links.py); excludes partition
 
-With an operator's backup, restore, rescue, move or replace among the faults, quorum_operator.py judges the
+With an operator's backup, restore, rescue, move or replace among the faults, control_operator.py judges the
 run. Otherwise, after the last fault:
 
-  * One order of all writes explains every response (see quorum_history.py).
+  * One order of all writes explains every response (see control_history.py).
   * Every acknowledged write is in that order at its revision. All nodes have the same order and hash.
   * The watches delivered each revision once, in order.
-  * No lease expired early (quorum_leases.py), and all leases have expired.
+  * No lease expired early (control_leases.py), and all leases have expired.
   * No node exited unexpectedly, and no response had an unexpected error.
   * Writes resumed after each fault, within a generous timeout.
 
@@ -48,17 +48,17 @@ import threading
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.control.quorum import Refused
-from harness.control.quorum_clients import (CALM, RANGE, Client, Compactor, History, Watcher, history_of,
+from harness.control.control_plane import Refused
+from harness.control.control_clients import (CALM, RANGE, Client, Compactor, History, Watcher, history_of,
                                             order_of)
-from harness.control.quorum_history import FIRST_REVISION, Call, violations
-from harness.control.quorum_leases import PREFIX, Holder, check_leases
-from harness.control.quorum_torture import FAULTS, RATE_ERROR, Killer, World
+from harness.control.control_history import FIRST_REVISION, Call, violations
+from harness.control.control_leases import PREFIX, Holder, check_leases
+from harness.control.control_torture import FAULTS, RATE_ERROR, Killer, World
 from harness.faults import links
 from harness.sidecar import wait_until
-from soak import quorum_operator
+from soak import control_operator
 
-ALL_FAULTS = FAULTS + quorum_operator.STEPS
+ALL_FAULTS = FAULTS + control_operator.STEPS
 
 
 def settle(world, history):
@@ -150,8 +150,8 @@ def torture(world, history, killer, options):
 
 def check(options):
     """Runs the test. Returns a summary, and the violations as sentences."""
-    if set(options.faults) & set(quorum_operator.STEPS):
-        return quorum_operator.check(options, torture)
+    if set(options.faults) & set(control_operator.STEPS):
+        return control_operator.check(options, torture)
     with World(options.faults, options.seed) as world:
         began = clock.now()
         stop, over = threading.Event(), threading.Event()
@@ -202,7 +202,7 @@ def parse(arguments):
     options.faults = options.faults.split(",") if options.broken != "lying" else ["power"]
     if not set(options.faults) <= set(ALL_FAULTS):
         parser.error(f"--faults takes {','.join(ALL_FAULTS)}")
-    if "link" in options.faults and {"partition", *quorum_operator.STEPS} & set(options.faults):
+    if "link" in options.faults and {"partition", *control_operator.STEPS} & set(options.faults):
         parser.error("--faults: link excludes partition and the operator's steps")
     if options.seed is None:
         options.seed = random.SystemRandom().randrange(1 << 32)

@@ -1,4 +1,4 @@
-#include "proxy/admin/quorum_probe.h"
+#include "proxy/admin/control_plane_probe.h"
 
 #include <utility>
 
@@ -7,9 +7,9 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr Duration kQuorumProbeTimeout = std::chrono::seconds(1);
+constexpr Duration kControlProbeTimeout = std::chrono::seconds(1);
 // An open admin UI polls every second. It gets the previous findings while the next probes run.
-constexpr Duration kQuorumProbeInterval = std::chrono::seconds(1);
+constexpr Duration kControlProbeInterval = std::chrono::seconds(1);
 constexpr Duration kFindingsFreshFor = std::chrono::seconds(3);
 // The findings are kept this long, so that the alert's `since` does not reset for a client that polls only a
 // few times a minute.
@@ -18,12 +18,12 @@ constexpr std::size_t kFindingsMax = 10;
 constexpr std::size_t kNodeNameMax = 64;
 }  // namespace
 
-void QuorumProbe::refresh(std::function<void()> then) {
+void ControlPlaneProbe::refresh(std::function<void()> then) {
     const Duration age = probed_at_ ? client_.loop().now() - *probed_at_ : Duration::max();
-    if (pending_ == 0 && age >= kQuorumProbeInterval) {
+    if (pending_ == 0 && age >= kControlProbeInterval) {
         pending_ = client_.options().endpoints.size();
         for (std::size_t i = 0; i < pending_; ++i) {
-            client_.call(client::v3::StatusRequest(), {.timeout = kQuorumProbeTimeout, .endpoint = i},
+            client_.call(client::v3::StatusRequest(), {.timeout = kControlProbeTimeout, .endpoint = i},
                          [this, i](const auto& reply) { on_status(i, reply); });
         }
     }
@@ -34,7 +34,7 @@ void QuorumProbe::refresh(std::function<void()> then) {
     waiting_.push_back(std::move(then));
 }
 
-void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {
+void ControlPlaneProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {
     const std::string& address = client_.options().endpoints[endpoint];
     // The sidecar's own client would notice a foreign node only at its next failover.
     if (reply.ok()) sidecar_client_.accept_cluster(endpoint, reply.body.header().cluster_id());
@@ -58,7 +58,7 @@ void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3
         then();
 }
 
-std::optional<Alert> QuorumProbe::alert(Instant now) const {
+std::optional<Alert> ControlPlaneProbe::alert(Instant now) const {
     if (findings_.empty() || now - *probed_at_ > kFindingsKeptFor) return {};
     return Alert{.id = {"control_plane_node_down"},
                  .what = "A control-plane node is down or unreachable",

@@ -28,7 +28,7 @@ using Kind = leadership::Request::Kind;
 namespace v3 = client::v3;
 
 // Outrider's control plane extends a shorter lease to this time. So does etcd with its default timeouts.
-constexpr Duration kQuorumLeaseMin = 2s;
+constexpr Duration kControlLeaseMin = 2s;
 
 // The takeover delay of a partition until the placement is known.
 constexpr Duration kNever = 24h * 365;
@@ -82,9 +82,9 @@ leadership::Leader leader_from(const std::string& text) {
         .name = field("node"), .host = address.host, .port = address.port, .token = token_of(field("token"))};
 }
 
-class QuorumBackend final : public ElectionBackend {
+class ControlBackend final : public ElectionBackend {
   public:
-    QuorumBackend(ElectionContext context, client::Client& quorum, std::string keys,
+    ControlBackend(ElectionContext context, client::Client& control, std::string keys,
                   std::shared_ptr<unsigned> campaigns)
         : loop_(context.loop),
           group_(context.partition),
@@ -94,14 +94,14 @@ class QuorumBackend final : public ElectionBackend {
           secrets_(context.group.secrets),
           watches_(context.group.partitions == 0),
           keys_(std::move(keys)),
-          quorum_(quorum),
+          control_(control),
           campaigns_(std::move(campaigns)),
           election_(key_election_settings(context), uv::random_seed(), uv::read_boot_clock()),
           changed_(std::move(context.changed)) {}
 
     Result<void> open() override {
         if (!watches_) return {};
-        roster_.emplace(quorum_, Roster::Settings{group_, keys_, name_, lease_, secrets_},
+        roster_.emplace(control_, Roster::Settings{group_, keys_, name_, lease_, secrets_},
                         [this](const client::WatchUpdate& update) {
                             for (const v3::Event& event : update.events) {
                                 if (event.kv().key() == keys_ + "leader") on_leader_event(event);
@@ -145,7 +145,7 @@ class QuorumBackend final : public ElectionBackend {
 
         // A pod that restarts at a new address finds its own former lease. That lease expires by itself, so
         // wait before reporting a name conflict.
-        if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kQuorumLeaseMin))
+        if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kControlLeaseMin))
             return {};
         return fmt::format(
             "the process at {}:{} is the leader under the name {}, which this sidecar at {} also uses: give "
@@ -221,7 +221,7 @@ class QuorumBackend final : public ElectionBackend {
             case Kind::kRevoke: {
                 v3::LeaseRevokeRequest revoke;
                 revoke.set_id(request.lease);
-                quorum_.call(revoke, options(request), [](const auto&) {});
+                control_.call(revoke, options(request), [](const auto&) {});
             }
         }
     }
@@ -245,7 +245,7 @@ class QuorumBackend final : public ElectionBackend {
     // the call succeeded.
     template <typename Call, typename TookEffect>
     void call(const leadership::Request& request, const Call& body, TookEffect took_effect) {
-        quorum_.call(body, options(request),
+        control_.call(body, options(request),
                      [this, round = request.round, kind = request.kind, took_effect,
                       counted = count_campaign()](const auto& reply) {
                          *campaigns_ -= counted;
@@ -283,7 +283,7 @@ class QuorumBackend final : public ElectionBackend {
         v3::RangeRequest range;
         range.set_key(keys_ + "leader");  // skips the statuses
         range.set_range_end(client::prefix_end(keys_));
-        quorum_.call(range, options(request),
+        control_.call(range, options(request),
                      [this, round = request.round,
                       counted = count_campaign()](const client::Reply<v3::RangeResponse>& reply) {
                          *campaigns_ -= counted;
@@ -366,7 +366,7 @@ class QuorumBackend final : public ElectionBackend {
     // If false, the Partitions class watches the keys and calls on_leader_event().
     const bool watches_;
     const std::string keys_;  // prefix of `leader` and `token`
-    client::Client& quorum_;
+    client::Client& control_;
     const std::shared_ptr<unsigned> campaigns_;
     leadership::KeyElection election_;
     const std::function<void()> changed_;
@@ -383,9 +383,9 @@ class QuorumBackend final : public ElectionBackend {
 
 }  // namespace
 
-std::unique_ptr<ElectionBackend> make_quorum_backend(ElectionContext context, client::Client& quorum,
+std::unique_ptr<ElectionBackend> make_control_backend(ElectionContext context, client::Client& control,
                                                      std::string keys, std::shared_ptr<unsigned> campaigns) {
-    return std::make_unique<QuorumBackend>(std::move(context), quorum, std::move(keys), std::move(campaigns));
+    return std::make_unique<ControlBackend>(std::move(context), control, std::move(keys), std::move(campaigns));
 }
 
 }  // namespace outrider::proxy

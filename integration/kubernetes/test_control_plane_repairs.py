@@ -8,7 +8,7 @@ from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
-QUORUM = "statefulset/outrider-control"
+CONTROL_PLANE = "statefulset/outrider-control"
 EXPORT_SECRET = "export OUTRIDER_CONTROL_SECRET=$(cat outrider-secrets/control.secret)"
 
 
@@ -30,7 +30,7 @@ def shell(cluster_namespace, tmp_path):
 
 
 def assert_whole(namespace, shell):
-    namespace.rollout(QUORUM)
+    namespace.rollout(CONTROL_PLANE)
     wait_until(lambda: shell("outrider ctl member list").count("voter") == 3, TIMEOUT, "three voters", 1)
     for pod in namespace.pods():
         assert "hello" in shell(f"outrider ctl --endpoints {pod['status']['podIP']}:2379 kv get greeting")

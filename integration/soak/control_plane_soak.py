@@ -1,9 +1,9 @@
-"""Runs quorum_view.py for hours, in rounds that each have a new cluster and a new seed.
+"""Runs control_view.py for hours, in rounds that each have a new cluster and a new seed.
 
   python3 -m soak.quorum_soak --faults kill --cycles 1000 [--round 25] [--seed N]
 
 A cycle is one fault and its recovery. The run stops at the first violation and prints how to repeat that
-round. The environment variables are those of quorum_view.py.
+round. The environment variables are those of control_view.py.
 """
 import argparse
 import collections
@@ -12,14 +12,14 @@ import sys
 
 from harness import clock
 from harness.faults import links
-from soak import quorum_view
+from soak import control_view
 
 TOTALS = ("nodes killed", "disks cut off", "calls", "acknowledged", "unknown", "streams")
 
 
 def main(arguments):
     parser = argparse.ArgumentParser(
-        description="Many failures of a quorum, round after round, each judged by quorum_view.py.")
+        description="Many failures of a quorum, round after round, each judged by control_view.py.")
     parser.add_argument("--faults", default="kill")
     parser.add_argument("--cycles", type=int, default=50)
     parser.add_argument("--round", type=int, default=25, help="failures of one cluster before it is judged")
@@ -38,7 +38,7 @@ def main(arguments):
         strikes = min(options.round, options.cycles - done)
         again = ["--seed", str(seed), "--strikes", str(strikes), "--faults", options.faults, "--clients",
                  str(options.clients)]
-        summary, found = quorum_view.check(quorum_view.parse(again))
+        summary, found = control_view.check(control_view.parse(again))
         if found:
             print("\n".join(found[:5]), f"VIOLATED; again with python3 -m soak.quorum_view {' '.join(again)}",
                   sep="\n")

@@ -16,11 +16,11 @@
 
 namespace outrider::proxy {
 
-class QuorumProbe {
+class ControlPlaneProbe {
   public:
     // `quorum` is the sidecar's own client, and must outlive the probe.
-    explicit QuorumProbe(client::Client& quorum)
-        : sidecar_client_(quorum), client_(quorum.loop(), quorum.options()) {}
+    explicit ControlPlaneProbe(client::Client& control)
+        : sidecar_client_(control), client_(control.loop(), control.options()) {}
 
     // Calls `then` once alert() is up to date: at once, or within a second. Destruction cancels the call.
     void refresh(std::function<void()> then);

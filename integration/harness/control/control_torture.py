@@ -10,7 +10,7 @@ import shutil
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.control.quorum import QUORUM_SECRET, ControlNode, Quorum
+from harness.control.control_plane import CONTROL_SECRET, ControlNode, ControlPlane
 from harness.faults import faulty_clock, faulty_disk, links
 from harness.faults.faulty_clock import FaultyClock
 from harness.faults.faulty_disk import FaultyDisk
@@ -39,7 +39,7 @@ class Node(ControlNode):
     def put_behind(self, link):
         self.link = link
         self.host = links.address(link.number)
-        self.settings.update(api_listen=f"{self.host}:{self.port}", secret=QUORUM_SECRET,
+        self.settings.update(api_listen=f"{self.host}:{self.port}", secret=CONTROL_SECRET,
                              peer_listen=f"{self.host}:{self.peer_port}", allow_anonymous=True)
 
     def command(self):
@@ -57,7 +57,7 @@ class Node(ControlNode):
         return super().start()
 
 
-class RelayedQuorum(Quorum):
+class RelayedControlPlane(ControlPlane):
     """A control plane whose nodes reach each other through relays."""
 
     relay = None
@@ -67,7 +67,7 @@ class RelayedQuorum(Quorum):
         return self.relay.peers
 
 
-class LinkedQuorum(Quorum):
+class LinkedControlPlane(ControlPlane):
     """A control plane whose nodes are connected by a links.Network. Call links.enter first."""
 
     def __init__(self, count=3, **settings):
@@ -85,9 +85,9 @@ class World:
     """The nodes, and the record of their unexpected exits."""
 
     def __init__(self, faults, seed):
-        kind = RelayedQuorum if "partition" in faults else LinkedQuorum if "link" in faults else Quorum
-        self.quorum = kind(3, kind=Node, snapshot_entries=300, segment_bytes="1MiB")
-        self.nodes = self.quorum.nodes
+        kind = RelayedControlPlane if "partition" in faults else LinkedControlPlane if "link" in faults else ControlPlane
+        self.control_plane = kind(3, kind=Node, snapshot_entries=300, segment_bytes="1MiB")
+        self.nodes = self.control_plane.nodes
         if set(faults) & set(ON_DISK):
             for node in self.nodes:
                 node.put_on_faulty_disk()
@@ -100,7 +100,7 @@ class World:
 
     def __enter__(self):
         try:
-            self.quorum.start()
+            self.control_plane.start()
         except BaseException:
             self.close()
             raise
@@ -116,10 +116,10 @@ class World:
             for part in filter(None, (node.disk, node.clock)):
                 part.close()
             shutil.rmtree(node.directory, ignore_errors=True)
-        if "relay" in vars(self.quorum):
-            self.quorum.relay.close()
-        if "network" in vars(self.quorum):
-            self.quorum.network.close()
+        if "relay" in vars(self.control_plane):
+            self.control_plane.relay.close()
+        if "network" in vars(self.control_plane):
+            self.control_plane.network.close()
 
     def check_alive(self):
         for node in self.nodes:
@@ -213,7 +213,7 @@ class Killer:
 
     def partition(self):
         """Cuts some links of one node, so that a connected majority remains, or cuts all links."""
-        relay = self.world.quorum.relay
+        relay = self.world.control_plane.relay
         one, *others = self.rng.sample(self.world.nodes, 3)
         if self.rng.random() < 0.4 and (leader := self.world.leader()) is not None:
             one, others = leader, [node for node in self.world.nodes if node is not leader]
@@ -322,7 +322,7 @@ class Killer:
 
     def link(self):
         """Silently cuts a link in one or both directions, takes an interface down, or degrades all links."""
-        network = self.world.quorum.network
+        network = self.world.control_plane.network
         one, *others = self.rng.sample(self.world.nodes, 3)
         if self.rng.random() < 0.5 and (leader := self.world.leader()) is not None:
             one, others = leader, [node for node in self.world.nodes if node is not leader]
