@@ -27,13 +27,13 @@ struct AlertRow {
     // The canary phase ignores alerts about files and operators, and evaluates the requests itself. Alerts
     // about the control plane are left out of the report, because a control plane that receives the report is
     // reachable again.
-    enum class Trial : std::uint8_t { kEndsIt, kIgnored, kUnreported };
+    enum class InCanaryPhase : std::uint8_t { kEndsIt, kIgnored, kUnreported };
     enum class Check : std::uint8_t { kIfFailing, kIfLasting, kFinding, kNote };
 
     std::string_view id{};
     Harm harm = Harm::kNone;
     std::optional<Harm> harm_if_severe{};
-    Trial trial = Trial::kEndsIt;
+    InCanaryPhase canary_phase = InCanaryPhase::kEndsIt;
     Check check = Check::kIfFailing;
 
     // The alert is hidden for this long, because even an orderly restart or handover raises it briefly.
@@ -43,7 +43,7 @@ struct AlertRow {
 namespace alert_table {
 using namespace std::chrono_literals;
 using enum Harm;
-using enum AlertRow::Trial;
+using enum AlertRow::InCanaryPhase;
 using enum AlertRow::Check;
 
 // tests/docs/reference.py turns this table into the end of docs/reference/alerts.md.

@@ -245,7 +245,7 @@ class Comparison {
   private:
     // Returns why a request loses a guardrail at `new_route`, or "" if it loses none. `new_route` is null if
     // no route matches the request.
-    using Judge = FunctionRef<std::string_view(const Route* new_route, const std::string& method)>;
+    using LossCheck = FunctionRef<std::string_view(const Route* new_route, const std::string& method)>;
 
     // Returns a text that is equal for two routes with the same listener and match.
     static std::string match_text(const Route& route) {
@@ -268,7 +268,7 @@ class Comparison {
     // Asks `judge` about each new route in `candidates` that gets requests of the old route. Only requests
     // with one of `methods` count, or all if that list is empty. Returns whether a loss was recorded.
     bool follow(std::string_view guardrail, std::size_t old_index, const std::vector<std::string>& methods,
-                const std::vector<std::size_t>& candidates, Judge judge) {
+                const std::vector<std::size_t>& candidates, LossCheck loss_check) {
         const Route& old_route = old_.routes[old_index];
         MatchSettings by_method;
         by_method.methods = methods;
@@ -297,7 +297,7 @@ class Comparison {
                 both = overlap(wanted_in_lower_case, lower_case_matches_[new_index], work_);
             if (!both) continue;
 
-            if (const auto why = judge_requests(guardrail, *both, old_index, new_index, judge);
+            if (const auto why = check_requests(guardrail, *both, old_index, new_index, loss_check);
                 !why.empty()) {
                 record_loss(guardrail, old_index, new_index, why);
                 return true;
@@ -306,7 +306,7 @@ class Comparison {
         }
 
         // The remaining requests match none of the candidates.
-        const std::string_view why = judge_requests(guardrail, *wanted, old_index, new_.routes.size(), judge);
+        const std::string_view why = check_requests(guardrail, *wanted, old_index, new_.routes.size(), loss_check);
         if (why.empty()) return false;
         record_loss(guardrail, old_index, std::nullopt, why);
         return true;
@@ -316,8 +316,8 @@ class Comparison {
     // affected requests. A `new_index` past the last route means that no new route matches. shadows() cannot
     // detect that several routes cover `requests` together, so the requests are split by method and path into
     // parts that only a single route can cover.
-    std::string_view judge_requests(std::string_view guardrail, MatchSettings requests, std::size_t old_index,
-                                    std::size_t new_index, Judge judge) {
+    std::string_view check_requests(std::string_view guardrail, MatchSettings requests, std::size_t old_index,
+                                    std::size_t new_index, LossCheck loss_check) {
         const std::string& listener = old_.routes[old_index].listener;
         const auto taken = [&](const Side& side, std::size_t end, const MatchSettings& part) {
             return std::any_of(side.routes.data(), side.routes.data() + end, [&](const Route& earlier) {
@@ -332,7 +332,7 @@ class Comparison {
         if (methods.empty()) methods.emplace_back();
         for (const std::string& method : methods) {
             const std::string_view why =
-                judge(new_index < new_.routes.size() ? &new_.routes[new_index] : nullptr, method);
+                loss_check(new_index < new_.routes.size() ? &new_.routes[new_index] : nullptr, method);
             if (why.empty()) continue;
             requests.methods = {method};
             std::vector<MatchSettings> parts{requests};

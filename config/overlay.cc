@@ -159,7 +159,7 @@ class LossReporter {
     void add(const Weakening& found, const std::string& what) {
         const bool allowed = contains(proposal_.allow, found.guardrail);
         const bool at_once = needs_now(found.guardrail);
-        const bool now_missing = at_once && proposal_.trial;
+        const bool now_missing = at_once && proposal_.canary_phase;
         if (allowed && !now_missing) return;
 
         std::size_t& count = counts_[found.guardrail];

@@ -35,7 +35,7 @@ struct Proposal {
     std::vector<std::string> allow{};
 
     // True if some sidecars try the version before the others get it. The option `--now` makes it false.
-    bool trial = true;
+    bool canary_phase = true;
 };
 
 // Returns the combined settings, or the errors. Each diagnostic names the file or the version, whichever it

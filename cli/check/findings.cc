@@ -314,18 +314,18 @@ void Checks::check_stores() {
 void Checks::check_files() {
     PodsByValue by_file;
     PodsByValue by_version;
-    bool on_trial = false;
+    bool in_canary_phase = false;
     for (const AskedPod* pod : asked_) {
         const Json& rollout = at(pod->overview, "rollout");
         by_file[text_of(at(pod->overview, "server", "config", "checksum"))].insert(name_of(pod->object));
         by_version[fmt::format("version {}", number_of(at(rollout, "serves")))].insert(name_of(pod->object));
-        on_trial |= rollout.contains("next");
+        in_canary_phase |= rollout.contains("next");
     }
     if (by_file.size() > 1) {
         add("file", difference_, "the pods use different config files: " + listed(by_file),
             "Wait for the rollout to finish. After changing a ConfigMap, run `kubectl rollout restart`.");
     } else if (by_version.size() > 1) {
-        add("file", on_trial ? kNote : difference_,
+        add("file", in_canary_phase ? kNote : difference_,
             "the pods serve different config versions: " + listed(by_version),
             "Run `outrider ctl rollout status`.");
     } else {

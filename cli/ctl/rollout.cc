@@ -284,7 +284,7 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutArguments>&
     };
     apply.add_option_function<std::string>("--canary-duration", take_watch,
                                            "Duration of the canary phase (default 60s)");
-    apply.add_flag_callback("--now", [arguments] { arguments->plan.trial = false; }, "Skip the canary phase");
+    apply.add_flag_callback("--now", [arguments] { arguments->plan.canary_phase = false; }, "Skip the canary phase");
     apply.add_flag("--dry-run", arguments->plan.dry_run,
                    "Validate the file on all sidecars without changing anything");
     apply.callback([arguments] { *arguments->options->exit_code = apply_file(*arguments); });

@@ -56,7 +56,7 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
         lost.push_back(fmt::format("{}; this requires --allow {}{}", one.text, one.guardrail,
                                    config::needs_now(one.guardrail) ? " --now" : ""));
         const bool allowed =
-            rollout::listed(plan.allow, one.guardrail) && !(plan.trial && config::needs_now(one.guardrail));
+            rollout::listed(plan.allow, one.guardrail) && !(plan.canary_phase && config::needs_now(one.guardrail));
         if (certain && !allowed && plan.objection.empty()) plan.objection = lost.back();
     }
     print_diff_lines(run, "warning", lost, changes_max);

@@ -10,7 +10,7 @@
 
 #include "base/bytes.h"
 #include "base/printable.h"
-#include "control/rollout/judge.h"
+#include "control/rollout/canary_analysis.h"
 
 namespace outrider::page {
 

@@ -7,7 +7,7 @@
 #include <fmt/ranges.h>
 
 #include "base/ed25519.h"
-#include "control/rollout/judge.h"
+#include "control/rollout/canary_analysis.h"
 #include "control/rollout/own_files.h"
 #include "control/rollout/signatures.h"
 
@@ -218,7 +218,7 @@ store::Op Command::record(const VersionId& id, std::string_view result, const st
 }
 
 store::Op Command::put_next(Next next) const {
-    next.signature = sign_trial(plan_.private_key, plan_.keys, next);
+    next.signature = sign_canary_phase(plan_.private_key, plan_.keys, next);
     return put(plan_.keys.next(), encode(next), lease_);
 }
 

@@ -36,7 +36,7 @@ struct Plan {
     std::string text;
 
     // If false, the commit follows the votes directly (--now).
-    bool trial = true;
+    bool canary_phase = true;
 
     // If true, the command ends after the votes, and changes nothing.
     bool dry_run = false;

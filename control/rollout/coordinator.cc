@@ -1,4 +1,4 @@
-// The coordinator's transactions. coordinator_trial.cc has the votes and the canaries.
+// The coordinator's transactions. coordinator_canary_phase.cc has the votes and the canaries.
 #include "control/rollout/coordinator.h"
 
 #include <algorithm>
@@ -94,7 +94,7 @@ void Coordinator::propose() {
     next_.id = plan_.dry_run ? draw_dry_run() : VersionId{free_number(), sha256_of(plan_.text)};
     next_.by = plan_.by;
     next_.file = plan_.file;
-    next_.trial = plan_.trial;
+    next_.canary_phase = plan_.canary_phase;
     next_.allow = plan_.allow;
     current_before_ = view_.current.modified;
 

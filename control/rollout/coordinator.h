@@ -14,7 +14,7 @@
 #include <set>
 
 #include "control/rollout/command.h"
-#include "control/rollout/judge.h"
+#include "control/rollout/canary_analysis.h"
 
 namespace outrider::rollout {
 
@@ -71,7 +71,7 @@ class Coordinator final : public Command {
     void commit();
     void withdraw();
 
-    // These functions are in coordinator_trial.cc.
+    // These functions are in coordinator_canary_phase.cc.
     bool count_votes();
     void end_check();
     bool has_busy_canary() const;
@@ -83,7 +83,7 @@ class Coordinator final : public Command {
     void try_version(bool agreed);
 
     // Says how far the guarded routes of one leadership group have been tried.
-    struct GroupTrial {
+    struct GroupCanary {
         // True if any sidecar has had requests for these routes.
         bool requested = false;
 
@@ -99,7 +99,7 @@ class Coordinator final : public Command {
 
     // These functions are in coordinator_leaders.cc.
     std::set<std::string> changed_groups() const;
-    GroupTrial trial_of(const std::string& group) const;
+    GroupCanary canary_phase_of(const std::string& group) const;
     bool add_leaders();
     bool leaders_have_tried(bool overdue);
 
@@ -124,7 +124,7 @@ class Coordinator final : public Command {
     std::set<std::string> drawn_;
 
     std::size_t canaries_wanted_ = 0;
-    Judge judge_;
+    CanaryAnalysis analysis_;
 
     // The command ends with this line and this outcome once the proposal is withdrawn.
     Line result_;
@@ -137,7 +137,7 @@ class Coordinator final : public Command {
 
     // These two keep a line of output from being repeated.
     bool said_no_leader_ = false;
-    std::set<Judge::CanaryResult> said_waiting_;
+    std::set<CanaryAnalysis::CanaryResult> said_waiting_;
 };
 
 }  // namespace outrider::rollout

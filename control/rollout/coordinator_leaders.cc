@@ -32,8 +32,8 @@ std::set<std::string> Coordinator::changed_groups() const {
     return out;
 }
 
-Coordinator::GroupTrial Coordinator::trial_of(const std::string& group) const {
-    GroupTrial out;
+Coordinator::GroupCanary Coordinator::canary_phase_of(const std::string& group) const {
+    GroupCanary out;
     // The best candidate has served the group in this canary phase, and is the busiest.
     std::pair<bool, std::uint64_t> best_rank;
     for (const std::string& name : accepting_) {
@@ -63,14 +63,14 @@ bool Coordinator::add_leaders() {
     const bool starting = next_.canaries.empty();
     bool added = false;
     for (const std::string& group : changed_groups()) {
-        const GroupTrial trial = trial_of(group);
-        const bool wanted = starting || trial.requested;
-        if (!wanted || trial.recruit.empty() || canaries_.size() >= kCanariesMax) continue;
-        add_canary(trial.recruit);
+        const GroupCanary canary_phase = canary_phase_of(group);
+        const bool wanted = starting || canary_phase.requested;
+        if (!wanted || canary_phase.recruit.empty() || canaries_.size() >= kCanariesMax) continue;
+        add_canary(canary_phase.recruit);
         added = true;
         say("try", fmt::format("the version changes guarded routes of group {}, so the leader {} is a "
                                "canary: all its writes use the new version",
-                               group, trial.recruit));
+                               group, canary_phase.recruit));
     }
     return added;
 }
@@ -80,9 +80,9 @@ bool Coordinator::leaders_have_tried(bool overdue) {
     Lines leaderless;
     Lines idle;
     for (const std::string& group : changed_groups()) {
-        const GroupTrial trial = trial_of(group);
-        if (trial.tried) continue;
-        const bool leader_missing = trial.requested && (!trial.led || !trial.recruit.empty());
+        const GroupCanary canary_phase = canary_phase_of(group);
+        if (canary_phase.tried) continue;
+        const bool leader_missing = canary_phase.requested && (!canary_phase.led || !canary_phase.recruit.empty());
         (leader_missing ? leaderless : idle).push_back(group);
     }
 

@@ -350,7 +350,7 @@ std::string encode(const Next& value) {
                         {"sha256", value.id.sha256},
                         {"by", value.by},
                         {"file", value.file},
-                        {"trial", value.trial},
+                        {"trial", value.canary_phase},
                         {"allow", value.allow},
                         {"canaries", value.canaries},
                         {"others", value.others}},
@@ -362,7 +362,7 @@ void decode(std::string_view text, Next& out) {
     out.id = as_id(in, "version");
     out.by = as_text(json::at(in, "by"));
     out.file = as_text(json::at(in, "file"));
-    out.trial = json::flag_of(json::at(in, "trial")).value_or(false);
+    out.canary_phase = json::flag_of(json::at(in, "trial")).value_or(false);
     out.allow = as_lines(json::at(in, "allow"), kLinesMax);
     out.canaries = as_lines(json::at(in, "canaries"), kCanariesMax);
     out.others = as_lines(json::at(in, "others"), kCanariesMax);

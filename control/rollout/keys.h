@@ -295,7 +295,7 @@ struct Next {
     VersionId id;
     std::string by;
     std::string file;    // names the text in diagnostics
-    bool trial = false;  // false with --now
+    bool canary_phase = false;  // false with --now
 
     // Both lists of sidecars are empty until the canary phase begins.
     std::vector<std::string> canaries;

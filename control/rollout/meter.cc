@@ -97,7 +97,7 @@ Meter::Role Meter::role_of(const std::string& name, const Next& next, bool canar
     const auto place = static_cast<std::size_t>(std::ranges::find(side, name) - side.begin());
     const bool takes_part = canary || place < side.size();
     return {.voted = voted.number,
-            .trial = takes_part ? next.id.number : 0,
+            .canary_phase = takes_part ? next.id.number : 0,
             .canary = canary,
             .lists_routes = place < kListersMax};
 }
@@ -110,13 +110,13 @@ void Meter::observe(Instant now, const Totals& totals, const Alerts& alerts, con
         per_minute_at_vote_ = per_minute(now, totals);
     }
 
-    if (role.trial != counts_.version || role.canary != counts_.canary) restart(now, totals, role);
+    if (role.canary_phase != counts_.version || role.canary != counts_.canary) restart(now, totals, role);
     if (role.canary) {
         recovered_at_ = now + kRecovery;
-    } else if (role.trial == 0 || totals.layout != past_[1].layout) {
+    } else if (role.canary_phase == 0 || totals.layout != past_[1].layout) {
         remember_totals(now, totals);
     }
-    if (role.trial == 0) remember_alerts(now, alerts);
+    if (role.canary_phase == 0) remember_alerts(now, alerts);
 
     if (now < due_) return;
     due_ = now + kReportEvery;
@@ -135,18 +135,18 @@ std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
 void Meter::restart(Instant now, const Totals& totals, const Role& role) {
     // A canary that joins late has been forwarding requests to an earlier canary, so its baseline ends where
     // the canary phase began.
-    const Totals past_end = role.trial == counts_.version ? base_ : totals;
+    const Totals past_end = role.canary_phase == counts_.version ? base_ : totals;
     // Reset a follower's history. Otherwise the failures that it relayed from a rolled-back version would
     // become the baseline for the next attempt.
-    if (role.trial == 0 && !counts_.forwarded_groups.empty()) past_.fill(totals);
+    if (role.canary_phase == 0 && !counts_.forwarded_groups.empty()) past_.fill(totals);
 
     counts_ = {};
-    counts_.version = role.trial;
+    counts_.version = role.canary_phase;
     counts_.canary = role.canary;
     counts_.usual_per_minute = per_minute(now, totals);
-    base_ = role.trial == 0 ? Totals{} : totals;
+    base_ = role.canary_phase == 0 ? Totals{} : totals;
     began_ = now;
-    due_ = role.trial == 0 ? Instant::max() : now + kFirstReport;
+    due_ = role.canary_phase == 0 ? Instant::max() : now + kFirstReport;
     routes_before_.clear();
     removed_.clear();
     if (!role.canary) return;
@@ -279,7 +279,7 @@ void Meter::list_alerts(const Alerts& alerts) {
     counts_.new_alerts.clear();
     counts_.old_alerts.clear();
     for (const Health::Alert& alert : alerts) {
-        if (alert_row_of(alert.id).trial != AlertRow::Trial::kEndsIt) continue;
+        if (alert_row_of(alert.id).canary_phase != AlertRow::InCanaryPhase::kEndsIt) continue;
         const AlertId id = id_in_counts(alert);
         if (!is_usual(id)) {
             if (counts_.new_alerts.size() < kLinesMax) counts_.new_alerts.try_emplace(id, alert.what);

@@ -73,7 +73,7 @@ class Meter {
         std::uint64_t voted = 0;
 
         // The number of the canary version, or 0 if the sidecar takes no part in a canary phase.
-        std::uint64_t trial = 0;
+        std::uint64_t canary_phase = 0;
 
         bool canary = false;
         bool lists_routes = false;

@@ -25,7 +25,7 @@ Participant::Participant(Settings settings, Saved found, Instant now)
       presence_(settings_.keys, settings_.name, settings_.process),
       saved_(found),
       disk_(std::move(found)),
-      crashed_trial_(saved_.trying),
+      crashed_canary_phase_(saved_.trying),
       start_by_(now + kStartTimeout),
       long_start_by_(now + kLongStartTimeout),
       retry_at_(now + kRetry) {}
@@ -162,7 +162,7 @@ void Participant::apply_view(Instant now) {
         start_by_ = now + kStartTimeout;
         // If the very first view lists this sidecar as a canary, the coordinator chose an earlier process
         // with the same name.
-        if (listed(view.next->canaries, settings_.name)) abandoned_trial_ = view.next->id;
+        if (listed(view.next->canaries, settings_.name)) abandoned_canary_phase_ = view.next->id;
     }
 
     verify_view();
@@ -236,7 +236,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     return Check{.round = round_,
                  .version = version,
                  .file = named ? proposal.file : fmt::format("version {}", version.id.number),
-                 .trial = proposed && proposal.trial,
+                 .canary_phase = proposed && proposal.canary_phase,
                  .resolve_names = started_,
                  .proposed = proposed,
                  .allow = proposed ? proposal.allow : Lines{}};
@@ -342,9 +342,9 @@ bool Participant::may_try(Instant now) {
     const Candidate* const proposed = next();
     const bool connected = presence_.registered() && now < presence_.view_requested_at() + kLease;
     const bool may = started_ && proposed != nullptr && proposed->good() &&
-                     proposed->version.id != abandoned_trial_ &&
+                     proposed->version.id != abandoned_canary_phase_ &&
                      listed(presence_.view().next->canaries, settings_.name) && connected;
-    if (!may && canary()) abandoned_trial_ = serving_.id;
+    if (!may && canary()) abandoned_canary_phase_ = serving_.id;
     return may;
 }
 
@@ -359,7 +359,7 @@ bool Participant::locked_out() const {
 bool Participant::waits_for_control_plane(Instant now) const {
     // If this sidecar crashed as a canary, the crash ended the canary phase, so it is unlikely to have missed
     // a commit.
-    const bool missed = in_doubt() && saved_.accepted.id != crashed_trial_;
+    const bool missed = in_doubt() && saved_.accepted.id != crashed_canary_phase_;
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     return !started_ && !informed_ && now < (sure ? start_by_ : long_start_by_);
 }

@@ -107,7 +107,7 @@ class Participant {
         std::string file;
 
         // True if the version will run beside the current one in a canary phase.
-        bool trial = false;
+        bool canary_phase = false;
 
         // True if new DNS names must be resolved before the result is reported.
         bool resolve_names = false;
@@ -314,10 +314,10 @@ class Participant {
     Version stable_;
 
     // A canary phase that this sidecar must not join again.
-    VersionId abandoned_trial_;
+    VersionId abandoned_canary_phase_;
 
     // The version that the previous process was trying when it crashed.
-    const VersionId crashed_trial_;
+    const VersionId crashed_canary_phase_;
 
     std::string disk_error_;
 

@@ -1,4 +1,4 @@
-// Holds the statistics that canary analysis (judge.h) uses. Pure.
+// Holds the statistics that canary analysis (canary_analysis.h) uses. Pure.
 #pragma once
 
 #include <array>

@@ -23,10 +23,10 @@ std::string statement(const char* kind, const Keys& keys, const VersionId& id, c
         {"outrider rollout 1", kind, keys.prefix, keys.service, std::to_string(id.number), id.sha256, more});
 }
 
-std::string trial_statement(const Keys& keys, const Next& next) {
+std::string canary_phase_statement(const Keys& keys, const Next& next) {
     // Never change this word: it is part of the signed statement, which other releases verify.
     return statement("trial", keys, next.id,
-                     framed({next.trial ? "" : "now", framed(next.canaries), framed(next.allow)}));
+                     framed({next.canary_phase ? "" : "now", framed(next.canaries), framed(next.allow)}));
 }
 
 bool any_verifies(const Lines& public_keys, const std::string& message, std::string_view signature) {
@@ -36,8 +36,8 @@ bool any_verifies(const Lines& public_keys, const std::string& message, std::str
 
 }  // namespace
 
-std::string sign_trial(const std::string& private_key, const Keys& keys, const Next& next) {
-    return private_key.empty() ? "" : ed25519::sign(private_key, trial_statement(keys, next));
+std::string sign_canary_phase(const std::string& private_key, const Keys& keys, const Next& next) {
+    return private_key.empty() ? "" : ed25519::sign(private_key, canary_phase_statement(keys, next));
 }
 
 std::string sign_commit(const std::string& private_key, const Keys& keys, const VersionId& id,
@@ -47,7 +47,7 @@ std::string sign_commit(const std::string& private_key, const Keys& keys, const 
 }
 
 bool is_signed(const Lines& public_keys, const Keys& keys, const Next& next) {
-    return any_verifies(public_keys, trial_statement(keys, next), next.signature);
+    return any_verifies(public_keys, canary_phase_statement(keys, next), next.signature);
 }
 
 bool is_signed(const Lines& public_keys, const Keys& keys, const Current& commit) {

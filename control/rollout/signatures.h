@@ -13,7 +13,7 @@
 namespace outrider::rollout {
 
 // Both return the signature, or "" for an empty `private_key`. `at` is the time in the form of RFC 3339.
-std::string sign_trial(const std::string& private_key, const Keys& keys, const Next& next);
+std::string sign_canary_phase(const std::string& private_key, const Keys& keys, const Next& next);
 std::string sign_commit(const std::string& private_key, const Keys& keys, const VersionId& id,
                         const std::string& at);
 

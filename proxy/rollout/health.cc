@@ -39,7 +39,7 @@ rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts) {
     rollout::Health out{application_state(application), groups_led(groups), {}};
     for (const Alert& alert : alerts) {
-        if (alert.id.row.trial != AlertRow::Trial::kUnreported)
+        if (alert.id.row.canary_phase != AlertRow::InCanaryPhase::kUnreported)
             out.alerts.push_back({alert.id.text, alert.failing(), alert.what});
     }
     return out;

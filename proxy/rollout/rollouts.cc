@@ -299,7 +299,7 @@ void Rollouts::fetch_from_control_plane(const rollout::VersionId& id) {
 void Rollouts::carry_out(const Participant::Check& check) {
     // A sidecar that has just started must record its alerts before a canary phase, or they would be
     // attributed to the new config version.
-    if (check.trial) health_due_ = {};
+    if (check.canary_phase) health_due_ = {};
     // Refresh the digests first, because the commit records the local config file that this sidecar reports
     // with its vote.
     if (check.proposed) participant_->on_digests(loop_.now(), hooks_.digests());

@@ -1,4 +1,4 @@
-// Identifies a configuration's routes for the evaluation of a canary phase (control/rollout/judge.h), and
+// Identifies a configuration's routes for the evaluation of a canary phase (control/rollout/canary_analysis.h), and
 // says which redirects are intended. Pure.
 //
 // A config version may add a redirect on purpose, so only a redirect loop counts as an error. To find loops,

@@ -110,13 +110,13 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     Rollouts::Hooks hooks;
     hooks.check = [this](const rollout::Participant::Check& asked) {
         const auto in_use = rollouts_->participant().committed().text;
-        const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.trial};
+        const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.canary_phase};
         config::LoadResult loaded =
             load_version(own_file_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
         Rollouts::Findings found;
         found.warnings = take_warnings(loaded);
         if (ReloadResult result = check(loaded); result.ok) {
-            if (asked.trial) found.changed_groups = changed_groups(snapshot_->settings, *loaded.settings);
+            if (asked.canary_phase) found.changed_groups = changed_groups(snapshot_->settings, *loaded.settings);
             found.clusters = std::move(loaded.settings->clusters);
         } else {
             found.why = std::move(result.messages);

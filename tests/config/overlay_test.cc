@@ -87,20 +87,20 @@ TEST(Layers, OnlyAllowWithItsNameRemovesCallers) {
     EXPECT_EQ(errors(kWebOnly, open, Proposal{}),
               "new:1:1: route[1]: route 'pay' loses its callers list, so any client can call it; if this is "
               "intended, use --allow callers\n");
-    EXPECT_NE(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"keys", "ranges"}, .trial = false}),
+    EXPECT_NE(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"keys", "ranges"}, .canary_phase = false}),
               "");
-    EXPECT_EQ(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"callers"}, .trial = true}), "");
+    EXPECT_EQ(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"callers"}, .canary_phase = true}), "");
     EXPECT_EQ(errors(kWebOnly, open), "") << "a committed version is not judged again";
 }
 
 TEST(Layers, ForgettingKeysNeedsBothAllowAndNow) {
     const std::string own = kStore + route("name = 'pay'\nidempotency.store = 'a'");
     const std::string renamed = route("idempotency = { store = 'a', namespace = 'other' }") + kApp;
-    EXPECT_THAT(errors(own, renamed, Proposal{.in_use = "", .allow = {}, .trial = false}),
+    EXPECT_THAT(errors(own, renamed, Proposal{.in_use = "", .allow = {}, .canary_phase = false}),
                 HasSubstr("use --allow keys --now"));
-    EXPECT_THAT(errors(own, renamed, Proposal{.in_use = "", .allow = {"keys"}, .trial = true}),
+    EXPECT_THAT(errors(own, renamed, Proposal{.in_use = "", .allow = {"keys"}, .canary_phase = true}),
                 HasSubstr("must not run side by side"));
-    EXPECT_EQ(errors(own, renamed, Proposal{.in_use = "", .allow = {"keys"}, .trial = false}), "");
+    EXPECT_EQ(errors(own, renamed, Proposal{.in_use = "", .allow = {"keys"}, .canary_phase = false}), "");
 }
 
 TEST(Layers, TheVersionInUseHasTheDefaultNamespaceOfTheLocalConfig) {

@@ -10,7 +10,7 @@
 #include "config/version_text.h"
 #include "control/page/fleet_page.h"
 #include "control/page/local_client.h"
-#include "control/rollout/judge.h"
+#include "control/rollout/canary_analysis.h"
 #include "control/rollout/participant.h"
 
 namespace {
@@ -43,19 +43,19 @@ void show_as_fleet(std::string_view bytes) {
     page::local_client_refusal("::1", bytes, fields);
 }
 
-// Passes the counts to a Judge as a canary's, and, with different outcomes, as another sidecar's.
-void judge_with(rollout::Counts canary) {
+// Passes the counts to a CanaryAnalysis as a canary's, and, with different outcomes, as another sidecar's.
+void analyze_with(rollout::Counts canary) {
     rollout::Counts other = canary;
     canary.canary = true;
     other.canary = false;
     other.layout /= 2;
     for (auto& [id, tally] : other.routes)
         tally = {tally.requests, tally.redirects, tally.failures, 0};
-    rollout::Judge judge;
+    rollout::CanaryAnalysis analysis;
     for (int round = 0; round < 3; ++round, ++canary.millis, ++other.millis)
-        judge.evaluate({}, {{"a", canary}, {"b", other}});
-    judge.conclude();
-    judge.summary();
+        analysis.evaluate({}, {{"a", canary}, {"b", other}});
+    analysis.conclude();
+    analysis.summary();
 }
 
 void offer(std::string_view bytes) {
@@ -83,7 +83,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     round_trip<rollout::Record>(bytes);
     offer(bytes);
     show_as_fleet(bytes);
-    judge_with(round_trip<rollout::Report>(bytes).counts);
+    analyze_with(round_trip<rollout::Report>(bytes).counts);
     if (bytes.starts_with('{')) return 0;
 
     int lookups = 0;

@@ -232,7 +232,7 @@ class Service {
             if (one.name != by) continue;
             one.committed |= commit;
             for (const std::string& canary : view.next->canaries)
-                trials_[{id, canary}] = &one;
+                canary_phases_[{id, canary}] = &one;
         }
         for (Sidecar& sidecar : sidecars_) {
             if (!listed(view.next->canaries, sidecar.name) || !one_in(4)) continue;
@@ -245,7 +245,7 @@ class Service {
         if (commit && injects_faults_ && one_in(4)) miss_commit(some_sidecar());
         if (commit) texts_in_use_.push_back(view.versions[id.number]->text);
         tried_ = !commit && (tried_ || !view.next->canaries.empty());
-        trial_undone_ = !commit && (trial_undone_ || (tried_ && !view.next));
+        canary_phase_undone_ = !commit && (canary_phase_undone_ || (tried_ && !view.next));
         for (Operator& one : operators_)
             one.too_late &= !commit;
         summary_.commits += commit ? 1 : 0;
@@ -388,14 +388,14 @@ class Service {
         }
         const VersionId& id = sidecar.core->serving().id;
         if (committed_.contains(id) || sidecar.core->suspended()) return;
-        const auto trial = trials_.find({id, sidecar.name});
-        if (trial == trials_.end()) {
+        const auto canary_phase = canary_phases_.find({id, sidecar.name});
+        if (canary_phase == canary_phases_.end()) {
             expect(false, sidecar.name + " serves a version that is neither committed nor tried on it");
             return;
         }
         expect(sidecar.lease.value != 0, "the canary " + sidecar.name + " outlives its own lease");
         // A canary whose reads are lost needs up to one lease to notice that `next` has expired.
-        const Instant ended = std::max(trial->second->ended, restored_at_);
+        const Instant ended = std::max(canary_phase->second->ended, restored_at_);
         expect(now_ - 2 * kLease - 1s <= ended, "a trial outlives the lease of its operator");
     }
 
@@ -441,8 +441,8 @@ class Service {
             sidecar.core->on_served(now_, serve.version, {});
             return;
         }
-        const bool ends_trial = serve.version != sidecar.core->committed() && !sidecar.condition.draining;
-        expect(!ends_trial || sidecar.disk.trying == serve.version.id,
+        const bool ends_canary_phase = serve.version != sidecar.core->committed() && !sidecar.condition.draining;
+        expect(!ends_canary_phase || sidecar.disk.trying == serve.version.id,
                "a crash of the canary " + sidecar.name + " leaves no trace");
         crash(sidecar);
         // Each crash must cause only one restart, or a crash loop would keep speeding up.
@@ -474,7 +474,7 @@ class Service {
                sidecar.name + " does not wait for the quorum");
         const VersionId& yes = sidecar.last_yes;
         expect(yes.number <= id.number || !committed_.contains(yes) ||
-                   trials_.contains({yes, sidecar.name}) || restored_at_ != Instant{},
+                   canary_phases_.contains({yes, sidecar.name}) || restored_at_ != Instant{},
                sidecar.name + " passes over a commit for which it has voted");
     }
 
@@ -499,13 +499,13 @@ class Service {
         if (injects_faults_ && one_in(3)) plan.text += " with callers";
         if (one_in(2) || !injects_faults_) plan.allow = {"callers"};
         plan.dry_run = injects_faults_ && !undo_request && one_in(8);
-        plan.trial = one_in(2);
+        plan.canary_phase = one_in(2);
         plan.canary_share = random_.unit();
         plan.watch = between(0s, 8s);
         note(one.name, undo_request ? "undoes or aborts" : "applies " + plan.text);
         if (undo_request) {
             undo_request->compare = lost_callers;
-            one.too_late = trial_undone_ && !undo_request->to;
+            one.too_late = canary_phase_undone_ && !undo_request->to;
             one.core = std::make_unique<Undo>(plan, *undo_request, one.lease, random_.next(), now_);
         } else {
             one.core = std::make_unique<Coordinator>(plan, one.lease, random_.next(), now_);
@@ -771,9 +771,9 @@ class Service {
     Sidecar* latecomer_ = nullptr;
     std::deque<Operator> operators_;
     std::vector<std::string> texts_in_use_{""};  // the current one is last
-    bool tried_ = false, trial_undone_ = false;  // since the last commit
+    bool tried_ = false, canary_phase_undone_ = false;  // since the last commit
     std::set<VersionId> committed_{VersionId{}};
-    std::map<std::pair<VersionId, std::string>, const Operator*> trials_;  // by version and canary
+    std::map<std::pair<VersionId, std::string>, const Operator*> canary_phases_;  // by version and canary
 };
 
 Summary simulate_rollouts(std::uint64_t seed, bool calm, bool trace) {

@@ -108,11 +108,11 @@ class SignedService : public GossipNetwork {
     Current false_offer() {
         const std::uint64_t number = commits_.size() + 5;
         const Current& real = commits_[random_.below(commits_.size())];
-        Next trial;
-        trial.id = {number, sha256_of("evil")};
+        Next canary_phase;
+        canary_phase.id = {number, sha256_of("evil")};
         enum Forgery {
             kUnsigned,
-            kTrialSignature,
+            kCanaryPhaseSignature,
             kOtherNumber,
             kOtherText,
             kOtherKey,
@@ -121,7 +121,7 @@ class SignedService : public GossipNetwork {
             kReplay
         };
         const Forgery forgery = draw_case<Forgery>(random_, {{kUnsigned},
-                                                             {kTrialSignature},
+                                                             {kCanaryPhaseSignature},
                                                              {kOtherNumber},
                                                              {kOtherText},
                                                              {kOtherKey},
@@ -130,13 +130,13 @@ class SignedService : public GossipNetwork {
                                                              {kReplay}});
         switch (forgery) {
             case kUnsigned:
-                return {trial.id};
-            case kTrialSignature:
-                return {trial.id, 0, "/" + sign_trial(private_key_, keys_, trial)};
+                return {canary_phase.id};
+            case kCanaryPhaseSignature:
+                return {canary_phase.id, 0, "/" + sign_canary_phase(private_key_, keys_, canary_phase)};
             case kOtherNumber:
                 return {{number, real.id.sha256}, 0, real.signature};
             case kOtherText:
-                return {{real.id.number, trial.id.sha256}, 0, real.signature};
+                return {{real.id.number, canary_phase.id.sha256}, 0, real.signature};
             case kOtherKey:
                 return signed_by("ed25519-private:" + std::string(64, '2'), keys_, number, "evil");
             case kOtherService:

@@ -4,7 +4,7 @@
 
 #include <gmock/gmock.h>
 
-#include "tests/control/rollout/trials.h"
+#include "tests/control/rollout/canary_phases.h"
 
 namespace outrider::rollout::meter_test {
 namespace {
@@ -14,7 +14,7 @@ using testing::IsEmpty;
 using testing::Key;
 
 constexpr Instant kStart{1h};
-constexpr Meter::Role kCanary{.voted = 7, .trial = 7, .canary = true, .lists_routes = true};
+constexpr Meter::Role kCanary{.voted = 7, .canary_phase = 7, .canary = true, .lists_routes = true};
 
 TEST(Meter, CountsARouteUnderItsIdWhenItsNameHasShifted) {
     Meter meter;
@@ -101,9 +101,9 @@ TEST(Meter, AlertFromARolledBackCanaryPhaseDoesNotMaskTheNextOne) {
         meter.observe(kStart, {}, alerts, kCanary);
         meter.observe(kStart + pause, {}, alerts, {});
         meter.observe(kStart + pause + 1s, {}, alerts,
-                      {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
+                      {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
         meter.observe(kStart + pause + 5s, {}, alerts,
-                      {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
+                      {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
         EXPECT_EQ(meter.counts().new_alerts.empty(), pause == 20s);
     }
 }
@@ -114,8 +114,8 @@ TEST(Meter, AlertFixedByACanaryPhaseDoesNotMaskTheNextOne) {
     meter.observe(kStart, {}, alerts, {});
     meter.observe(kStart + 1s, {}, {}, kCanary);
     meter.observe(kStart + 2s, {}, {}, {});
-    meter.observe(kStart + 3s, {}, alerts, {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
-    meter.observe(kStart + 7s, {}, alerts, {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
+    meter.observe(kStart + 3s, {}, alerts, {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
+    meter.observe(kStart + 7s, {}, alerts, {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
     EXPECT_EQ(meter.counts().new_alerts.size(), 1U);
 }
 
@@ -143,12 +143,12 @@ TEST(Meter, OnlyTheFirstSidecarsOfACanaryPhaseListTheirRoutes) {
     for (int i = 0; i < 12; ++i)
         next.others.push_back(std::to_string(i));
     EXPECT_TRUE(Meter::role_of("9", next, false, {}).lists_routes);
-    EXPECT_EQ(Meter::role_of("stranger", next, false, {}).trial, 0U);
+    EXPECT_EQ(Meter::role_of("stranger", next, false, {}).canary_phase, 0U);
     const Meter::Role role = Meter::role_of("10", next, false, {});
     Meter meter;
-    Totals totals{0, {}, trials::layout_with({1})};
+    Totals totals{0, {}, canary_phases::layout_with({1})};
     meter.observe(kStart, totals, {}, role);
-    totals.routes[trials::key_of(1)].requests = 3;
+    totals.routes[canary_phases::key_of(1)].requests = 3;
     meter.observe(kStart + 4s, totals, {}, role);
     EXPECT_EQ(meter.counts().all.requests, 3U);
     EXPECT_THAT(meter.counts().routes, IsEmpty());
@@ -158,10 +158,10 @@ TEST(Meter, AReportOfTenThousandRoutesIsBoundedAndKeepsTheFailingOne) {
     std::vector<RouteId> ids(10'000);
     std::iota(ids.begin(), ids.end(), 4'000'000'000U);
     Meter meter;
-    Totals totals{0, {}, trials::layout_with(ids)};
+    Totals totals{0, {}, canary_phases::layout_with(ids)};
     meter.observe(kStart, totals, {}, kCanary);
     for (const RouteId id : ids)
-        totals.routes[trials::key_of(id)] = {.requests = 1000, .failures = id == ids[5] ? 9U : 0U};
+        totals.routes[canary_phases::key_of(id)] = {.requests = 1000, .failures = id == ids[5] ? 9U : 0U};
     meter.observe(kStart + 4s, totals, {}, kCanary);
     Report sent, read;
     sent.counts = meter.counts();

@@ -426,7 +426,7 @@ TEST_F(SignedShell, WithoutKeysAnOfferIsIgnored) {
 TEST_F(SignedShell, AProposalCannotBeWidenedCommittedOrReplayedByTheControlPlane) {
     Next next;
     next.id = {1, sha256_of(text)};
-    next.signature = sign_trial(private_key, keys, next);
+    next.signature = sign_canary_phase(private_key, keys, next);
     quorum_has(keys.next(), encode(next));
     EXPECT_EQ(core->report().checked, next.id);
     EXPECT_EQ(core->report().why, Lines{});

@@ -21,7 +21,7 @@ TEST(AlertTable, AReceivedIdFindsItsRowWithAnyName) {
         for (const char* name : {"", " window", " inbound/(no route)"})
             EXPECT_EQ(alert_row_of(std::string(row.id) + name).id, row.id);
     }
-    EXPECT_EQ(alert_row_of("files of a later release").trial, AlertRow::Trial::kEndsIt);
+    EXPECT_EQ(alert_row_of("files of a later release").canary_phase, AlertRow::InCanaryPhase::kEndsIt);
 }
 
 TEST(AlertHistory, AlertKeepsItsFirstSeenTime) {

@@ -142,7 +142,7 @@ RouteMinute minute(const std::string& name, std::initializer_list<std::pair<Endi
 std::vector<std::string> headlines(std::vector<RouteMinute> routes) {
     std::vector<std::string> out;
     for (const Alert& alert : traffic_alerts(std::move(routes))) {
-        EXPECT_EQ(alert.id.row.trial, AlertRow::Trial::kIgnored) << alert.id.text;
+        EXPECT_EQ(alert.id.row.canary_phase, AlertRow::InCanaryPhase::kIgnored) << alert.id.text;
         out.push_back(alert.what);
     }
     return out;

@@ -9,14 +9,14 @@
 //     routes, and their failures with them. Then the canaries must also be worse as a whole.
 //
 // On a guarded route, the other sidecars only forward requests, so they cannot serve as a baseline.
-// GuardedJudge compares such a route with its own past instead.
+// GuardedRouteAnalysis compares such a route with its own past instead.
 #pragma once
 
 #include "control/rollout/sample.h"
 
 namespace outrider::rollout {
 
-class RouteJudge {
+class RouteAnalysis {
   public:
     // Says how surely a route has become worse.
     enum class Evidence : std::uint8_t {
@@ -37,7 +37,7 @@ class RouteJudge {
 
     using Reports = std::vector<const Counts*>;
 
-    // Records the window (judge.h) between two successive reports of one canary.
+    // Records the window (canary_analysis.h) between two successive reports of one canary.
     void add_window(const Counts& earlier, const Counts& later);
 
     // Takes the newest reports after each round, and returns the strongest finding. It keeps no pointer.
@@ -52,7 +52,7 @@ class RouteJudge {
         std::array<unsigned, kLevels.size()> worse{};
 
         // Holds the windows with a bad outcome since the last round.
-        std::vector<Tally> unjudged;
+        std::vector<Tally> unanalyzed;
     };
     class Round;
 
@@ -61,10 +61,10 @@ class RouteJudge {
 };
 
 // Judges the guarded routes of one canary. Followers among the canaries must not outvote a failing leader.
-class GuardedJudge {
+class GuardedRouteAnalysis {
   public:
     // Takes two successive reports, and returns the strongest finding.
-    RouteJudge::Finding evaluate(const Counts& earlier, const Counts& later);
+    RouteAnalysis::Finding evaluate(const Counts& earlier, const Counts& later);
 
   private:
     // Counts the windows in which a route had requests, and by Level those in which it was worse.

@@ -1,16 +1,16 @@
 #include <gmock/gmock.h>
 
-#include "tests/control/rollout/trials.h"
+#include "tests/control/rollout/canary_phases.h"
 
 namespace outrider::rollout::guarded_judge_test {
 namespace {
 
 using testing::ElementsAre;
 using testing::HasSubstr;
-using trials::key_of;
-using trials::Pattern;
-using trials::Sidecar;
-using trials::trial;
+using canary_phases::key_of;
+using canary_phases::Pattern;
+using canary_phases::Sidecar;
+using canary_phases::canary_phase;
 
 constexpr RouteId kOpen = 1;
 constexpr RouteId kPay = 2;
@@ -18,7 +18,7 @@ constexpr RouteId kRefund = 3;
 constexpr RouteId kPayForwarded = 9;
 
 std::shared_ptr<RouteLayout> guarding(const std::vector<RouteId>& routes = {kPay}) {
-    auto layout = trials::layout_with(routes);
+    auto layout = canary_phases::layout_with(routes);
     for (const RouteId id : routes)
         layout->routes[key_of(id)].group = "g";
     layout->routes[key_of(kOpen)] = {.id = kOpen};
@@ -26,78 +26,78 @@ std::shared_ptr<RouteLayout> guarding(const std::vector<RouteId>& routes = {kPay
     return layout;
 }
 
-// Sidecar 0 is the leader, and gets all payments. `before` and `on_trial` are the fractions that get `status`
+// Sidecar 0 is the leader, and gets all payments. `before` and `in_canary_phase` are the fractions that get `status`
 // under the old and the new version.
-Pattern payments(double before, double on_trial, int status) {
+Pattern payments(double before, double in_canary_phase, int status) {
     return [=](Sidecar& one) {
         one.send(kOpen, 20);
-        if (one.index == 0) one.send(kPay, 20, one.tried ? on_trial : before, status);
+        if (one.index == 0) one.send(kPay, 20, one.tried ? in_canary_phase : before, status);
     };
 }
 
-TEST(GuardedJudge, PassesALeaderThatHasAlwaysDeclinedAFifth) {
+TEST(GuardedRouteAnalysis, PassesALeaderThatHasAlwaysDeclinedAFifth) {
     for (const int lead : {0, 1, 60}) {
         for (std::uint64_t seed = 0; seed < 50; ++seed) {
             const auto outcome =
-                trial(payments(0.2, 0.2, 402), {.lead = lead, .seed = seed, .old_routes = guarding()});
+                canary_phase(payments(0.2, 0.2, 402), {.lead = lead, .seed = seed, .old_routes = guarding()});
             EXPECT_TRUE(outcome.committed()) << outcome.reason;
         }
     }
 }
 
-TEST(GuardedJudge, RollsBackABrokenRouteWithTheFirstReport) {
+TEST(GuardedRouteAnalysis, RollsBackABrokenRouteWithTheFirstReport) {
     for (const int lead : {0, 1, 60}) {
-        const auto outcome = trial(payments(0.2, 1, 404), {.lead = lead, .old_routes = guarding()});
+        const auto outcome = canary_phase(payments(0.2, 1, 404), {.lead = lead, .old_routes = guarding()});
         EXPECT_THAT(outcome.reason, HasSubstr("the guarded route r2 fails 80 of 80"));
     }
 }
 
-TEST(GuardedJudge, RollsBackASmallerRise) {
-    EXPECT_TRUE(trial(payments(0, 0.03, 500), {.lead = 60, .old_routes = guarding()}).undone());
-    EXPECT_TRUE(trial(payments(0.2, 0.4, 402), {.lead = 60, .old_routes = guarding()}).undone());
+TEST(GuardedRouteAnalysis, RollsBackASmallerRise) {
+    EXPECT_TRUE(canary_phase(payments(0, 0.03, 500), {.lead = 60, .old_routes = guarding()}).undone());
+    EXPECT_TRUE(canary_phase(payments(0.2, 0.4, 402), {.lead = 60, .old_routes = guarding()}).undone());
 }
 
-TEST(GuardedJudge, IsNotOutvotedByFollowersThatServeReads) {
+TEST(GuardedRouteAnalysis, IsNotOutvotedByFollowersThatServeReads) {
     const Pattern pattern = [](Sidecar& one) { one.send(kPay, 20, one.tried && one.index == 0 ? 0.3 : 0); };
     EXPECT_TRUE(
-        trial(pattern, {.sidecars = 9, .canaries = 5, .lead = 60, .old_routes = guarding()}).undone());
+        canary_phase(pattern, {.sidecars = 9, .canaries = 5, .lead = 60, .old_routes = guarding()}).undone());
 }
 
-TEST(GuardedJudge, RollsBackAVersionThatFailsOnceTheCanaryLeads) {
+TEST(GuardedRouteAnalysis, RollsBackAVersionThatFailsOnceTheCanaryLeads) {
     const Pattern pattern = [](Sidecar& one) {
         const bool leads = one.tried && one.second > 45;
         one.send(leads ? kPay : kPayForwarded, 20, leads ? 1 : 0);
     };
-    EXPECT_TRUE(trial(pattern, {.lead = 60, .old_routes = guarding()}).undone());
+    EXPECT_TRUE(canary_phase(pattern, {.lead = 60, .old_routes = guarding()}).undone());
 }
 
-TEST(GuardedJudge, PassesALeaderThatHandsOverWithABurstOfFailures) {
+TEST(GuardedRouteAnalysis, PassesALeaderThatHandsOverWithABurstOfFailures) {
     const Pattern pattern = [](Sidecar& one) {
         if (one.index == (one.second <= 12 ? 0 : 1)) one.send(kPay, 20, one.second == 12 ? 1 : 0);
         if (one.index == 2) one.send(kPayForwarded, 20);
     };
-    EXPECT_TRUE(trial(pattern, {.lead = 60, .old_routes = guarding()}).committed());
+    EXPECT_TRUE(canary_phase(pattern, {.lead = 60, .old_routes = guarding()}).committed());
 }
 
-TEST(GuardedJudge, RollsBackAVersionThatTakesTheLeaderOutOfItsBalancer) {
+TEST(GuardedRouteAnalysis, RollsBackAVersionThatTakesTheLeaderOutOfItsBalancer) {
     const Pattern pattern = [](Sidecar& one) {
         if (!one.tried) one.send(kOpen, 100);
         one.send(one.index == 0 ? kPay : kPayForwarded, 5);
     };
-    EXPECT_THAT(trial(pattern, {.lead = 60, .old_routes = guarding()}).reason, HasSubstr("below one fifth"));
+    EXPECT_THAT(canary_phase(pattern, {.lead = 60, .old_routes = guarding()}).reason, HasSubstr("below one fifth"));
 }
 
-TEST(GuardedJudge, IsNotHeldUpByAnIdleRouteOrByStrayRequests) {
+TEST(GuardedRouteAnalysis, IsNotHeldUpByAnIdleRouteOrByStrayRequests) {
     const Pattern pattern = [](Sidecar& one) {
         one.send(one.index == 0 ? kPay : kPayForwarded, 20);
         if (one.tried && one.second == 7) one.send_unrouted(2);
     };
-    const auto outcome = trial(pattern, {.old_routes = guarding({kPay, kRefund})});
+    const auto outcome = canary_phase(pattern, {.old_routes = guarding({kPay, kRefund})});
     EXPECT_TRUE(outcome.committed());
     EXPECT_LE(outcome.second, 60);
 }
 
-TEST(GuardedJudge, DistinguishesMovedRejectionsFromNewOnes) {
+TEST(GuardedRouteAnalysis, DistinguishesMovedRejectionsFromNewOnes) {
     for (const bool rejected_before : {false, true}) {
         const Pattern pattern = [&](Sidecar& one) {
             if (one.index != 0) return;
@@ -105,7 +105,7 @@ TEST(GuardedJudge, DistinguishesMovedRejectionsFromNewOnes) {
             one.send(one.tried ? kRefund : kPay, 5, one.tried || rejected_before ? 1 : 0, 404);
         };
         const auto outcome =
-            trial(pattern, {.lead = 60, .old_routes = guarding(), .new_routes = guarding({kRefund, kPay})});
+            canary_phase(pattern, {.lead = 60, .old_routes = guarding(), .new_routes = guarding({kRefund, kPay})});
         EXPECT_EQ(outcome.committed(), rejected_before) << outcome.reason;
     }
 }
@@ -116,12 +116,12 @@ TEST(Meter, BaselineOfALateCanaryEndsAtTheStartOfTheCanaryPhase) {
     Totals totals{.layout = guarding()};
     meter.observe(kStart, totals, {}, {});
     totals.routes[key_of(kPayForwarded)] = {.requests = 100};
-    meter.observe(kStart + 10s, totals, {}, {.trial = 7});
+    meter.observe(kStart + 10s, totals, {}, {.canary_phase = 7});
     totals.routes[key_of(kPayForwarded)] = {.requests = 200, .failures = 100};
     for (const Duration time : {70s, 140s})
-        meter.observe(kStart + time, totals, {}, {.trial = 7});
+        meter.observe(kStart + time, totals, {}, {.canary_phase = 7});
     EXPECT_THAT(meter.counts().forwarded_groups, ElementsAre("g"));
-    meter.observe(kStart + 141s, totals, {}, {.trial = 7, .canary = true});
+    meter.observe(kStart + 141s, totals, {}, {.canary_phase = 7, .canary = true});
     EXPECT_EQ(meter.counts().guarded_before.requests, 100U);
     EXPECT_EQ(meter.counts().guarded_before.failures, 0U);
 }
@@ -130,11 +130,11 @@ TEST(Meter, BaselineExcludesFailuresForwardedInARolledBackCanaryPhase) {
     constexpr Instant kStart{1h};
     Meter meter;
     Totals totals{.layout = guarding()};
-    meter.observe(kStart, totals, {}, {.trial = 7});
+    meter.observe(kStart, totals, {}, {.canary_phase = 7});
     totals.routes[key_of(kPayForwarded)] = {.requests = 100, .failures = 100};
-    meter.observe(kStart + 4s, totals, {}, {.trial = 7});
+    meter.observe(kStart + 4s, totals, {}, {.canary_phase = 7});
     meter.observe(kStart + 5s, totals, {}, {});
-    meter.observe(kStart + 9s, totals, {}, {.trial = 8, .canary = true});
+    meter.observe(kStart + 9s, totals, {}, {.canary_phase = 8, .canary = true});
     EXPECT_EQ(meter.counts().guarded_before.failures, 0U);
 }
 

@@ -1,4 +1,4 @@
-#include "control/rollout/route_judge.h"
+#include "control/rollout/route_analysis.h"
 
 #include <algorithm>
 
@@ -9,7 +9,7 @@ namespace {
 
 // A route is worse if its share of bad requests exceeds the usual share by this much. The index is a Level.
 constexpr std::array kRouteMargins{0.05, 0.1, 0.5};
-// Judge detects a rise in failures of one percentage point, but skips guarded routes, so the same margin is
+// CanaryAnalysis detects a rise in failures of one percentage point, but skips guarded routes, so the same margin is
 // applied to them here.
 constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
 // Without a history, the judge cannot know how many rejections are normal.
@@ -44,8 +44,8 @@ Sample baseline_of(Sample elsewhere, const Sample& before) {
     return elsewhere;
 }
 
-RouteJudge::Evidence evidence_of(double p_value, const Sample& own, unsigned worse_windows, bool far_worse) {
-    using Evidence = RouteJudge::Evidence;
+RouteAnalysis::Evidence evidence_of(double p_value, const Sample& own, unsigned worse_windows, bool far_worse) {
+    using Evidence = RouteAnalysis::Evidence;
     if (p_value <= kCertainPValue && worse_windows >= kRoundsMin)
         return far_worse || worse_windows >= kWorseWindowsMin ? Evidence::kCertain : Evidence::kStrong;
     if (p_value <= kStrongPValue && own.bad >= 3 && own.share() >= kNearlyAll) return Evidence::kStrong;
@@ -71,13 +71,13 @@ class PastComparison {
         return sample.share() - past_.share() >= margins[level_];
     }
 
-    RouteJudge::Finding finding(unsigned worse_windows) const {
+    RouteAnalysis::Finding finding(unsigned worse_windows) const {
         if (own_.bad < 2 || !is_worse(own_)) return {};
         const bool far_worse = own_.share() - past_.share() >= kFarWorse;
         const double p_value = p_value_against_past();
         // A clear-cut case does not wait for a second report, because it affects all of the group's writes.
         const bool plain = far_worse && own_.requests >= kSmallSample && p_value <= kCertainPValue;
-        return {.evidence = plain ? RouteJudge::Evidence::kCertain
+        return {.evidence = plain ? RouteAnalysis::Evidence::kCertain
                                   : evidence_of(p_value, own_, worse_windows, far_worse),
                 .text = text()};
     }
@@ -124,7 +124,7 @@ class PastComparison {
 }  // namespace
 
 // Holds what all routes share in one evaluation.
-class RouteJudge::Round {
+class RouteAnalysis::Round {
   public:
     Round(Reports canaries, Reports others, unsigned number)
         : canaries_(std::move(canaries)), others_(std::move(others)), number_(number) {
@@ -138,13 +138,13 @@ class RouteJudge::Round {
         }
     }
 
-    Finding judge_route(RouteId id, Route& route, Level level) {
+    Finding analyze_route(RouteId id, Route& route, Level level) {
         const Sample own = sample_of(sum(canaries_, &Counts::routes, id), level);
         if (own.bad == 0) return {};
         const Sample usual = baseline_of(
             median([&](const Counts& other) { return sample_of(tally_in(other.routes, id), level); }),
             sample_of(sum(canaries_, &Counts::routes_before, id), level));
-        for (const Tally& window : route.unjudged)
+        for (const Tally& window : route.unanalyzed)
             route.worse[level] += sample_of(window, level).share() - usual.share() >= kRouteMargins[level];
 
         const double excess = own.share() - usual.share();
@@ -172,7 +172,7 @@ class RouteJudge::Round {
 
     // Every unrouted request fails, so these are measured as a fraction of all requests. Scanners also send
     // such requests, so the version is blamed only if it removed a route whose traffic accounts for them.
-    Finding judge_unrouted(const Route& route) const {
+    Finding analyze_unrouted(const Route& route) const {
         const auto unrouted = [](const Tally& all, const Tally& part) {
             return sample_of({all.requests, part.failures}, kFailures);
         };
@@ -272,18 +272,18 @@ class RouteJudge::Round {
     std::array<double, kLevels.size()> unsteady_{};
 };
 
-void RouteJudge::add_window(const Counts& earlier, const Counts& later) {
+void RouteAnalysis::add_window(const Counts& earlier, const Counts& later) {
     for (const auto& [id, tally] : later.routes) {
         if (later.guarded_routes.contains(id)) continue;
         const Tally window = tally - tally_in(earlier.routes, id);
         if (window.requests == 0 || (routes_.size() >= kRoutesKept && !routes_.contains(id))) continue;
         Route& route = routes_[id];
         ++route.windows;
-        if (sample_of(window, kRedirects).bad > 0) route.unjudged.push_back(window);
+        if (sample_of(window, kRedirects).bad > 0) route.unanalyzed.push_back(window);
     }
 }
 
-RouteJudge::Finding RouteJudge::evaluate(Reports canaries, Reports others) {
+RouteAnalysis::Finding RouteAnalysis::evaluate(Reports canaries, Reports others) {
     const auto lists_no_routes = [](const Counts* report) { return report->layout == 0; };
     std::erase_if(canaries, lists_no_routes);
     std::erase_if(others, lists_no_routes);
@@ -295,18 +295,18 @@ RouteJudge::Finding RouteJudge::evaluate(Reports canaries, Reports others) {
     };
     for (auto& [id, route] : routes_) {
         if (id == kUnrouted) {
-            consider(round.judge_unrouted(route));
-        } else if (!route.unjudged.empty() || route.worse != decltype(route.worse){}) {
+            consider(round.analyze_unrouted(route));
+        } else if (!route.unanalyzed.empty() || route.worse != decltype(route.worse){}) {
             for (const Level level : kLevels)
-                consider(round.judge_route(id, route, level));
+                consider(round.analyze_route(id, route, level));
         }
-        route.unjudged.clear();
+        route.unanalyzed.clear();
     }
     return strongest;
 }
 
-RouteJudge::Finding GuardedJudge::evaluate(const Counts& earlier, const Counts& later) {
-    RouteJudge::Finding strongest;
+RouteAnalysis::Finding GuardedRouteAnalysis::evaluate(const Counts& earlier, const Counts& later) {
+    RouteAnalysis::Finding strongest;
     for (const RouteId id : later.guarded_routes) {
         if (windows_.size() >= kRoutesKept && !windows_.contains(id)) continue;
         Windows& windows = windows_[id];
@@ -316,12 +316,12 @@ RouteJudge::Finding GuardedJudge::evaluate(const Counts& earlier, const Counts& 
             const PastComparison comparison(later, id, level);
             const bool worse_now = comparison.is_worse(sample_of(window, level));
             if (worse_now) ++windows.worse[level];
-            RouteJudge::Finding finding = comparison.finding(windows.worse[level]);
+            RouteAnalysis::Finding finding = comparison.finding(windows.worse[level]);
             // If at most half of the windows are bad, this may be a short burst, or the canary may have only
             // just become the leader. The evidence therefore stays weak until more reports arrive.
             if (2 * windows.worse[level] <= windows.all) {
                 if (!worse_now) continue;
-                finding.evidence = std::min(finding.evidence, RouteJudge::Evidence::kWeak);
+                finding.evidence = std::min(finding.evidence, RouteAnalysis::Evidence::kWeak);
             }
             if (finding.evidence > strongest.evidence) strongest = std::move(finding);
         }

@@ -5,17 +5,17 @@
 // version affects all canaries permanently. A *window* is the difference between two reports of one sidecar.
 // A *round* evaluates one window of each sidecar.
 //
-// This class evaluates each sidecar as a whole, including its alerts. RouteJudge evaluates individual routes.
-// Routes with a leader_guard are evaluated only by GuardedJudge.
+// This class evaluates each sidecar as a whole, including its alerts. RouteAnalysis evaluates individual routes.
+// Routes with a leader_guard are evaluated only by GuardedRouteAnalysis.
 #pragma once
 
 #include <set>
 
-#include "control/rollout/route_judge.h"
+#include "control/rollout/route_analysis.h"
 
 namespace outrider::rollout {
 
-class Judge {
+class CanaryAnalysis {
   public:
     // The canaries together need this many requests before a canary phase can pass.
     static constexpr std::uint64_t kRequestsMin = 50;
@@ -42,7 +42,7 @@ class Judge {
     bool round_open() const { return round_began_.has_value(); }
 
     // True if a route looks worse at the canaries, also while the result is kTooFew.
-    bool suspects_a_route() const { return worst_route_.evidence != RouteJudge::Evidence::kNone; }
+    bool suspects_a_route() const { return worst_route_.evidence != RouteAnalysis::Evidence::kNone; }
 
     // Returns "0.1% of 3,604 requests fail; elsewhere 0.1%", and the like for guarded routes.
     std::string summary() const;
@@ -65,8 +65,8 @@ class Judge {
         double expected = 0;
 
         // The sum of the windows that do not count for `streak` yet, and the baseline during those windows.
-        Tally unjudged;
-        Samples unjudged_baseline{};
+        Tally unanalyzed;
+        Samples unanalyzed_baseline{};
 
         // True until a round has evaluated the newest window.
         bool fresh = false;
@@ -77,8 +77,8 @@ class Judge {
         // The new alerts that were in both of the last two reports.
         std::set<AlertId> lasting_alerts;
 
-        GuardedJudge guarded;
-        RouteJudge::Finding worst_guarded;
+        GuardedRouteAnalysis guarded;
+        RouteAnalysis::Finding worst_guarded;
     };
 
     // A canary is worse if its share of bad requests exceeds the baseline by this much.
@@ -101,12 +101,12 @@ class Judge {
     CanaryResult evaluate_requests();
     CanaryResult evaluate_alerts();
     CanaryResult evaluate_traffic(Instant now);
-    CanaryResult fail_trial(const std::string& finding);
+    CanaryResult fail_canary_phase(const std::string& finding);
 
     std::map<std::string, Reporter> reporters_;
     Side canaries_, others_;
-    RouteJudge routes_;
-    RouteJudge::Finding worst_route_;
+    RouteAnalysis routes_;
+    RouteAnalysis::Finding worst_route_;
 
     // The alerts that began during the canary phase at a sidecar that is not a canary.
     std::set<AlertId> common_alerts_;

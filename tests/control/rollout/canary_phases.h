@@ -1,4 +1,4 @@
-// Simulates the canary phase of a rollout second by second, with the real Meter and the real Judge.
+// Simulates the canary phase of a rollout second by second, with the real Meter and the real CanaryAnalysis.
 #pragma once
 
 #include <cstdlib>
@@ -7,12 +7,12 @@
 #include <fmt/format.h>
 
 #include "base/random.h"
-#include "control/rollout/judge.h"
+#include "control/rollout/canary_analysis.h"
 #include "control/rollout/meter.h"
 
-namespace outrider::rollout::trials {
+namespace outrider::rollout::canary_phases {
 
-using CanaryResult = Judge::CanaryResult;
+using CanaryResult = CanaryAnalysis::CanaryResult;
 
 // Returns whether the statistical tests should run their full number of canary phases.
 inline bool at_full_size() {
@@ -100,10 +100,10 @@ struct Outcome {
 };
 
 // Runs one canary phase until the coordinator's rules would end it.
-inline Outcome trial(const Pattern& pattern, const Conditions& setup = {}) {
+inline Outcome canary_phase(const Pattern& pattern, const Conditions& setup = {}) {
     Random random(setup.seed);
     std::vector<Sidecar> all(static_cast<std::size_t>(setup.sidecars));
-    Judge judge;
+    CanaryAnalysis analysis;
     for (int second = -setup.lead; second < 10 * setup.watch; ++second) {
         const Instant now{1h + second * 1s};
         const bool due = second % 5 == 4;
@@ -123,15 +123,15 @@ inline Outcome trial(const Pattern& pattern, const Conditions& setup = {}) {
                 canary && second >= 0 && setup.new_routes ? setup.new_routes : setup.old_routes;
             const Meter::Role role =
                 second < 0 ? Meter::Role{}
-                           : Meter::Role{.voted = 17, .trial = 17, .canary = canary, .lists_routes = lists};
+                           : Meter::Role{.voted = 17, .canary_phase = 17, .canary = canary, .lists_routes = lists};
             if (due || second <= 0) one.meter.observe(now, one.totals, one.alerts, role);
             if (due) reports[std::to_string(one.index)] = one.meter.counts();
         }
         if (!due) continue;
-        CanaryResult result = judge.evaluate(now, reports);
-        if (second + 2 >= Judge::kOverdueFactor * setup.watch) result = judge.conclude();
+        CanaryResult result = analysis.evaluate(now, reports);
+        if (second + 2 >= CanaryAnalysis::kOverdueFactor * setup.watch) result = analysis.conclude();
         if (result == CanaryResult::kBad || (result == CanaryResult::kGood && second + 2 >= setup.watch))
-            return {result, second, judge.reason()};
+            return {result, second, analysis.reason()};
     }
     return {};
 }

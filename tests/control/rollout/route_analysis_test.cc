@@ -1,16 +1,16 @@
-#include "control/rollout/route_judge.h"
+#include "control/rollout/route_analysis.h"
 
 #include <numeric>
 
 #include <gmock/gmock.h>
 
-#include "tests/control/rollout/trials.h"
+#include "tests/control/rollout/canary_phases.h"
 
 namespace outrider::rollout::route_judge_test {
 namespace {
 
 using testing::HasSubstr;
-using namespace trials;  // NOLINT: the tools of this file
+using namespace canary_phases;  // NOLINT: the tools of this file
 
 // Route 1 is busy and healthy. Route 2 gets one request every `seconds` seconds, and the new version responds
 // to the fraction `share` of them with `status`.
@@ -21,82 +21,82 @@ Pattern rare_route(int status, int seconds = 2, double share = 1) {
     };
 }
 
-TEST(RouteJudge, RollsBackARareRouteThatAlwaysFails) {
-    const Outcome outcome = trial(rare_route(502), {.sidecars = 2});
+TEST(RouteAnalysis, RollsBackARareRouteThatAlwaysFails) {
+    const Outcome outcome = canary_phase(rare_route(502), {.sidecars = 2});
     EXPECT_THAT(outcome.reason, testing::MatchesRegex("the route r2 fails .*502 from the service."));
     EXPECT_LT(outcome.second, 30);
-    EXPECT_TRUE(trial(rare_route(404), {.sidecars = 2}).undone());
-    EXPECT_THAT(trial(rare_route(302), {.sidecars = 2}).reason, HasSubstr("r2 redirects"));
-    EXPECT_TRUE(trial(rare_route(502, 1, 0.4)).undone());
-    EXPECT_EQ(trial(rare_route(502, 2, 0)).second, 59);
+    EXPECT_TRUE(canary_phase(rare_route(404), {.sidecars = 2}).undone());
+    EXPECT_THAT(canary_phase(rare_route(302), {.sidecars = 2}).reason, HasSubstr("r2 redirects"));
+    EXPECT_TRUE(canary_phase(rare_route(502, 1, 0.4)).undone());
+    EXPECT_EQ(canary_phase(rare_route(502, 2, 0)).second, 59);
 }
 
-TEST(RouteJudge, WaitsForMoreRequestsOfASuspectRoute) {
-    const Outcome outcome = trial(rare_route(502, 25), {.sidecars = 2});
+TEST(RouteAnalysis, WaitsForMoreRequestsOfASuspectRoute) {
+    const Outcome outcome = canary_phase(rare_route(502, 25), {.sidecars = 2});
     EXPECT_TRUE(outcome.undone());
     EXPECT_GT(outcome.second, 60);
-    EXPECT_TRUE(trial(rare_route(502, 1), {.watch = 4}).undone());
+    EXPECT_TRUE(canary_phase(rare_route(502, 1), {.watch = 4}).undone());
 }
 
-TEST(RouteJudge, ABurstOnARareRouteOnlyDelaysTheCommit) {
+TEST(RouteAnalysis, ABurstOnARareRouteOnlyDelaysTheCommit) {
     const Pattern pattern = [](Sidecar& one) {
         one.send(1, 2000);
         one.send(2, one.second == 3 ? 20 : 1, one.tried && one.second == 3 ? 1 : 0);
     };
-    EXPECT_TRUE(trial(pattern, {.watch = 4}).committed());
+    EXPECT_TRUE(canary_phase(pattern, {.watch = 4}).committed());
 }
 
-TEST(RouteJudge, AFixOfOneRouteDoesNotHideTheBreakOfAnother) {
+TEST(RouteAnalysis, AFixOfOneRouteDoesNotHideTheBreakOfAnother) {
     const Pattern pattern = [](Sidecar& one) {
         one.send(1, 200, one.tried ? 0 : 1);
         one.send(2, 1, one.tried ? 1 : 0);
     };
-    EXPECT_TRUE(trial(pattern).undone());
-    EXPECT_TRUE(trial(pattern, {.new_routes = layout_with({3, 1, 2})}).undone());
+    EXPECT_TRUE(canary_phase(pattern).undone());
+    EXPECT_TRUE(canary_phase(pattern, {.new_routes = layout_with({3, 1, 2})}).undone());
 }
 
-TEST(RouteJudge, SameFailureAtOneOtherSidecarHidesNothing) {
-    EXPECT_TRUE(trial([](Sidecar& one) {
+TEST(RouteAnalysis, SameFailureAtOneOtherSidecarHidesNothing) {
+    EXPECT_TRUE(canary_phase([](Sidecar& one) {
                     one.send(1, 200);
                     one.send(2, 1, one.tried || one.index == 1 ? 1 : 0);
                 }).undone());
 }
 
-TEST(RouteJudge, IgnoresFailuresThatPredateTheCanaryPhase) {
+TEST(RouteAnalysis, IgnoresFailuresThatPredateTheCanaryPhase) {
     const Pattern sticky_client = [](Sidecar& one) {
         one.send(1, 200);
         one.send(2, 1, one.index == 0 ? 1 : 0, 404);
     };
-    EXPECT_TRUE(trial(sticky_client, {.lead = 10}).committed());
+    EXPECT_TRUE(canary_phase(sticky_client, {.lead = 10}).committed());
 }
 
-TEST(RouteJudge, RollsBackAVersionUnderWhichARareRouteMatchesNoLonger) {
+TEST(RouteAnalysis, RollsBackAVersionUnderWhichARareRouteMatchesNoLonger) {
     const Pattern typo = [](Sidecar& one) {
         one.send(1, 300);
         one.send_unrouted(one.tried ? 2 : 1);
         one.send(2, one.tried ? 0 : 1);
     };
-    EXPECT_THAT(trial(typo, {.sidecars = 2, .new_routes = layout_with({1, 3})}).reason,
+    EXPECT_THAT(canary_phase(typo, {.sidecars = 2, .new_routes = layout_with({1, 3})}).reason,
                 HasSubstr("match no route"));
 }
 
-TEST(RouteJudge, DoesNotBlameAScannerOnTheRemovalOfAnUnusedRoute) {
+TEST(RouteAnalysis, DoesNotBlameAScannerOnTheRemovalOfAnUnusedRoute) {
     const Pattern scanner = [](Sidecar& one) {
         one.send(1, 300);
         one.send_unrouted(one.tried ? 1 : 0);
     };
-    EXPECT_TRUE(trial(scanner, {.new_routes = layout_with({1})}).committed());
+    EXPECT_TRUE(canary_phase(scanner, {.new_routes = layout_with({1})}).committed());
 }
 
-TEST(RouteJudge, RollsBackANewRouteThatFails) {
+TEST(RouteAnalysis, RollsBackANewRouteThatFails) {
     const Pattern pattern = [](Sidecar& one) {
         one.send(1, 200);
         one.send(one.tried ? 3 : 1, 1, one.tried ? 1 : 0);
     };
-    EXPECT_THAT(trial(pattern, {.new_routes = layout_with({3, 1})}).reason, HasSubstr("r3 fails"));
+    EXPECT_THAT(canary_phase(pattern, {.new_routes = layout_with({3, 1})}).reason, HasSubstr("r3 fails"));
 }
 
-TEST(RouteJudge, FailuresThatOnlyMoveBetweenRoutesAreIgnored) {
+TEST(RouteAnalysis, FailuresThatOnlyMoveBetweenRoutesAreIgnored) {
     // The routes that get the good and the bad requests, under the old version (from) and the new one (to).
     struct Move {
         RouteId good_from, bad_from, good_to, bad_to;
@@ -108,26 +108,26 @@ TEST(RouteJudge, FailuresThatOnlyMoveBetweenRoutesAreIgnored) {
         };
         const Conditions setup{.old_routes = layout_with({move.good_from, move.bad_from}),
                                .new_routes = layout_with({move.good_to, move.bad_to})};
-        EXPECT_TRUE(trial(pattern, setup).committed()) << move.good_to << " " << move.bad_to;
+        EXPECT_TRUE(canary_phase(pattern, setup).committed()) << move.good_to << " " << move.bad_to;
     }
 }
 
-TEST(RouteJudge, AllowsAnIntendedRedirect) {
+TEST(RouteAnalysis, AllowsAnIntendedRedirect) {
     const auto layout = layout_with({1, 2});
     layout->routes[key_of(2)].meant_to_redirect = true;
-    EXPECT_TRUE(trial(rare_route(308), {.new_routes = layout}).committed());
+    EXPECT_TRUE(canary_phase(rare_route(308), {.new_routes = layout}).committed());
 }
 
-TEST(RouteJudge, ComparesALeadingCanaryWithItsPastBecauseTheOthersForwardToIt) {
+TEST(RouteAnalysis, ComparesALeadingCanaryWithItsPastBecauseTheOthersForwardToIt) {
     const auto layout = layout_with({1, 2});
     layout->routes[key_of(3)] = {.id = 2, .forwards = true};
     const Pattern pattern = [](Sidecar& one) {
         one.send(one.index == 0 ? 2 : 3, 20, one.second > 0 ? 1 : 0);
     };
-    EXPECT_TRUE(trial(pattern, {.old_routes = layout}).undone());
+    EXPECT_TRUE(canary_phase(pattern, {.old_routes = layout}).undone());
 }
 
-// Each sidecar gets 20 requests per second, with the failure bursts of judge_test.cc. Half of the requests go
+// Each sidecar gets 20 requests per second, with the failure bursts of canary_analysis_test.cc. Half of the requests go
 // to 20 routes. On all sidecars, every 50th route fails a third of its requests, and every 97th rejects all
 // of them.
 void many_routes(Sidecar& one) {
@@ -151,12 +151,12 @@ Conditions setup_with_many_routes(std::uint64_t seed) {
     return {at_full_size() ? 30 : 6, 3, 60, 2, seed, old_routes, seed % 2 == 0 ? new_routes : old_routes};
 }
 
-TEST(RouteJudge, RollsBackAtMostOneOf400HealthyTrialsWith1500Routes) {
+TEST(RouteAnalysis, RollsBackAtMostOneOf400HealthyCanaryPhasesWith1500Routes) {
     const int count = at_full_size() ? 2000 : 10;
     Random random(7);
     int undone = 0, delayed = 0;
     for (int i = 0; i < count; ++i) {
-        const Outcome outcome = trial(many_routes, setup_with_many_routes(random.next()));
+        const Outcome outcome = canary_phase(many_routes, setup_with_many_routes(random.next()));
         undone += outcome.committed() ? 0 : 1;
         delayed += outcome.second > 90 ? 1 : 0;
     }
@@ -164,13 +164,13 @@ TEST(RouteJudge, RollsBackAtMostOneOf400HealthyTrialsWith1500Routes) {
     EXPECT_LE(undone, count / 400);
 }
 
-TEST(RouteJudge, FindsOneBrokenRouteAmongFifteenHundred) {
+TEST(RouteAnalysis, FindsOneBrokenRouteAmongFifteenHundred) {
     const Pattern pattern = [](Sidecar& one) {
         many_routes(one);
         one.send(777, one.every(15), one.tried ? 1 : 0);
     };
     for (const std::uint64_t seed : {1U, 2U})
-        EXPECT_THAT(trial(pattern, setup_with_many_routes(seed)).reason, HasSubstr("the route r777 fails"));
+        EXPECT_THAT(canary_phase(pattern, setup_with_many_routes(seed)).reason, HasSubstr("the route r777 fails"));
 }
 
 TEST(Sample, ProbabilityMatchesFishersExactTest) {

@@ -87,10 +87,10 @@ void Coordinator::end_check() {
         stop("done", "this was a dry run: nothing has changed", Outcome::kDone);
         return;
     }
-    if (plan_.trial && count == 1)
+    if (plan_.canary_phase && count == 1)
         say("try",
             "skipped: only one sidecar takes part, and a canary phase needs a second one to compare with");
-    if (!plan_.trial || count == 1) {
+    if (!plan_.canary_phase || count == 1) {
         enter(Stage::kCommit);
         return;
     }
@@ -255,24 +255,24 @@ void Coordinator::try_version(bool agreed) {
         reports[name] = counts.version == next_.id.number && counts.canary == is_canary ? counts : Counts{};
     }
 
-    Judge::CanaryResult canary_result = judge_.evaluate(now_, reports);
+    CanaryAnalysis::CanaryResult canary_result = analysis_.evaluate(now_, reports);
     // The keys of a killed canary remain until its lease expires. To prove that it is alive, each canary must
     // report again near the end of the canary phase.
     const auto is_over = [&](Duration time) {
         const Instant end = stage_began_ + time;
-        return now_ >= end && !judge_.round_open() && std::ranges::all_of(canaries_, [&](const auto& canary) {
+        return now_ >= end && !analysis_.round_open() && std::ranges::all_of(canaries_, [&](const auto& canary) {
                    return canary.second.millis != 0 && canary.second.reported_at >= end - 2s;
                });
     };
-    const bool overdue = is_over(Judge::kOverdueFactor * plan_.watch);
-    if (overdue) canary_result = judge_.conclude();
-    const bool looks_harmless = canary_result == Judge::CanaryResult::kGood ||
-                                (canary_result == Judge::CanaryResult::kTooFew && !judge_.suspects_a_route());
-    const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
+    const bool overdue = is_over(CanaryAnalysis::kOverdueFactor * plan_.watch);
+    if (overdue) canary_result = analysis_.conclude();
+    const bool looks_harmless = canary_result == CanaryAnalysis::CanaryResult::kGood ||
+                                (canary_result == CanaryAnalysis::CanaryResult::kTooFew && !analysis_.suspects_a_route());
+    const std::string summary = some_names(next_.canaries) + ": " + analysis_.summary();
 
-    if (canary_result == Judge::CanaryResult::kBad) {
+    if (canary_result == CanaryAnalysis::CanaryResult::kBad) {
         say("try", summary, /*timed=*/true);
-        stop(kUndoneStep, judge_.reason());
+        stop(kUndoneStep, analysis_.reason());
     } else if (view_.next->canaries != next_.canaries || view_.next->others != next_.others) {
         if (!agreed) return;
         write_ = if_votes_hold();
@@ -283,17 +283,17 @@ void Coordinator::try_version(bool agreed) {
         // The new leader gets a whole canary phase.
         enter(Stage::kTry);
         draw_canaries();
-    } else if (canary_result == Judge::CanaryResult::kGood) {
+    } else if (canary_result == CanaryAnalysis::CanaryResult::kGood) {
         if (!leaders_have_tried(overdue)) return;
         say("try", summary, /*timed=*/true);
         warn_of_untried_routes(reports);
         enter(Stage::kCommit);
     } else if (said_waiting_.insert(canary_result).second) {
         say("try",
-            canary_result == Judge::CanaryResult::kSuspect
+            canary_result == CanaryAnalysis::CanaryResult::kSuspect
                 ? "the canaries look worse than the others; waiting for more reports"
                 : fmt::format("the canaries had fewer than 50 requests; waiting for more, up to {} in total",
-                              to_string(Judge::kOverdueFactor * plan_.watch)));
+                              to_string(CanaryAnalysis::kOverdueFactor * plan_.watch)));
     }
 }
 

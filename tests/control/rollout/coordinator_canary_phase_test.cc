@@ -4,7 +4,7 @@
 
 #include "control/rollout/coordinator.h"
 
-namespace outrider::rollout::coordinator_trial_test {
+namespace outrider::rollout::coordinator_canary_phase_test {
 namespace {
 
 using testing::AnyOf;
@@ -66,7 +66,7 @@ class Rollout {
 
     static Plan plan_without(const Lines& without) {
         Plan plan = plan_with(0, "");
-        plan.trial = false;
+        plan.canary_phase = false;
         plan.without = without;
         return plan;
     }
@@ -123,7 +123,7 @@ class Rollout {
     Current current_;
 };
 
-TEST(Trial, DrawsCanariesThatGetRequests) {
+TEST(CanaryPhase, DrawsCanariesThatGetRequests) {
     for (std::uint64_t seed = 0; seed < 8; ++seed) {
         EXPECT_THAT(Rollout({{0}, {12}, {900}, {12}, {1200}}, 1, seed).canaries(),
                     ElementsAre(AnyOf("2", "4")));
@@ -132,7 +132,7 @@ TEST(Trial, DrawsCanariesThatGetRequests) {
     }
 }
 
-TEST(Trial, PrefersCanariesThatAreReadyAndHaveNoAlert) {
+TEST(CanaryPhase, PrefersCanariesThatAreReadyAndHaveNoAlert) {
     for (std::uint64_t seed = 0; seed < 8; ++seed)
         EXPECT_THAT(Rollout({{.per_minute = 600, .ready = false},
                              {600},
@@ -142,26 +142,26 @@ TEST(Trial, PrefersCanariesThatAreReadyAndHaveNoAlert) {
                     ElementsAre("1"));
 }
 
-TEST(Trial, LeavesABusySidecarForTheComparison) {
+TEST(CanaryPhase, LeavesABusySidecarForTheComparison) {
     for (std::uint64_t seed = 0; seed < 8; ++seed) {
         EXPECT_THAT(Rollout({{600}, {600}, {0}, {0}}, 2, seed).canaries(),
                     ElementsAre(AnyOf("0", "1"), AnyOf("2", "3")));
     }
 }
 
-TEST(Trial, BeginsAlthoughNoSidecarIsReady) {
+TEST(CanaryPhase, BeginsAlthoughNoSidecarIsReady) {
     EXPECT_THAT(Rollout({{.per_minute = 0, .ready = false}, {.per_minute = 0, .ready = false}}, 1).canaries(),
                 Contains(AnyOf("0", "1")));
 }
 
-TEST(Trial, IsRolledBackAfterThreeWatchPeriodsWithoutRequests) {
+TEST(CanaryPhase, IsRolledBackAfterThreeWatchPeriodsWithoutRequests) {
     Rollout rollout({{}, {}, {}}, 1);
     EXPECT_THAT(rollout.finish(), HasSubstr("too few requests: 0 of 50"));
     EXPECT_GE(rollout.elapsed(), 60s);
     EXPECT_LE(rollout.elapsed(), 60s + kReportEvery);
 }
 
-TEST(Trial, NamesTheChangedRoutesThatNoCanaryHasTried) {
+TEST(CanaryPhase, NamesTheChangedRoutesThatNoCanaryHasTried) {
     Rollout rollout({{}, {}, {}}, 2);
     rollout.edit = [](Report& report) {
         report.counts.all.requests = report.counts.millis / 50;
@@ -247,7 +247,7 @@ void join_group(Report& report, const std::string& group, const std::string& lea
     }
 }
 
-TEST(Trial, HasALeaderOfEachChangedGroupAsACanary) {
+TEST(CanaryPhase, HasALeaderOfEachChangedGroupAsACanary) {
     Rollout rollout({{900}, {600}, {0}, {900}}, 1);
     rollout.edit = [](Report& report) {
         join_group(report, "a", "1");
@@ -262,7 +262,7 @@ TEST(Trial, HasALeaderOfEachChangedGroupAsACanary) {
     EXPECT_LT(rollout.elapsed(), 25s);
 }
 
-TEST(Trial, EndsAlthoughEverySidecarLeads) {
+TEST(CanaryPhase, EndsAlthoughEverySidecarLeads) {
     Rollout rollout({{}, {}}, 1);
     rollout.edit = [](Report& report) {
         join_group(report, "a", "0");
@@ -271,7 +271,7 @@ TEST(Trial, EndsAlthoughEverySidecarLeads) {
     EXPECT_EQ(rollout.finish(), "2 sidecars serve version 1");
 }
 
-TEST(Trial, ReachesANewLeaderOnlyAfterItsPeriodAndThenRestarts) {
+TEST(CanaryPhase, ReachesANewLeaderOnlyAfterItsPeriodAndThenRestarts) {
     Rollout rollout({{}, {}, {}}, 1);
     rollout.edit = [&](Report& report) {
         join_group(report, "g", rollout.elapsed() < 3s ? "0" : "1");
@@ -282,7 +282,7 @@ TEST(Trial, ReachesANewLeaderOnlyAfterItsPeriodAndThenRestarts) {
     EXPECT_GE(rollout.elapsed(), 40s);
 }
 
-TEST(Trial, FindsTheLeaderOfThePartitionThatHasTheRequests) {
+TEST(CanaryPhase, FindsTheLeaderOfThePartitionThatHasTheRequests) {
     Rollout rollout({{900}, {0}, {600}}, 1);
     rollout.edit = [](Report& report) {
         join_group(report, "g", "2");
@@ -294,14 +294,14 @@ TEST(Trial, FindsTheLeaderOfThePartitionThatHasTheRequests) {
     EXPECT_THAT(rollout.output, HasSubstr("0, 2: version 1 for 20s"));
 }
 
-TEST(Trial, IsRolledBackIfGuardedRequestsReachNoLeadingCanary) {
+TEST(CanaryPhase, IsRolledBackIfGuardedRequestsReachNoLeadingCanary) {
     Rollout rollout({{}, {}, {}}, 1);
     rollout.edit = [](Report& report) { join_group(report, "g", "a stranger"); };
     EXPECT_THAT(rollout.finish(), HasSubstr("no leader of group g has tested the version"));
     EXPECT_EQ(rollout.outcome(), Command::Outcome::kFailed);
 }
 
-TEST(Trial, IsNotHeldUpByGuardedRoutesWithoutRequests) {
+TEST(CanaryPhase, IsNotHeldUpByGuardedRoutesWithoutRequests) {
     for (const char* const leader : {"1", "nobody"}) {
         Rollout rollout({{}, {}, {}}, 1);
         rollout.edit = [&](Report& report) {
@@ -315,11 +315,11 @@ TEST(Trial, IsNotHeldUpByGuardedRoutesWithoutRequests) {
     }
 }
 
-TEST(Trial, HasABusyCanaryBesideAnIdleLeader) {
+TEST(CanaryPhase, HasABusyCanaryBesideAnIdleLeader) {
     Rollout rollout({{900}, {0}, {900}}, 1);
     rollout.edit = [](Report& report) { join_group(report, "g", "1"); };
     EXPECT_THAT(rollout.canaries(), AnyOf(ElementsAre("0", "1"), ElementsAre("1", "2")));
 }
 
 }  // namespace
-}  // namespace outrider::rollout::coordinator_trial_test
+}  // namespace outrider::rollout::coordinator_canary_phase_test

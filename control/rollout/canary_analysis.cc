@@ -1,4 +1,4 @@
-#include "control/rollout/judge.h"
+#include "control/rollout/canary_analysis.h"
 
 #include <algorithm>
 #include <cmath>
@@ -52,7 +52,7 @@ bool fails_more(const Sample& own, const Sample& other, double margin) {
 }
 
 bool fails_far_more(const Tally& own, const Sample& other) {
-    return own.requests >= Judge::kRequestsMin &&
+    return own.requests >= CanaryAnalysis::kRequestsMin &&
            sample_of(own, kRejections).share() - other.share() >= kFarMore;
 }
 
@@ -60,15 +60,15 @@ bool fails_far_more(const Tally& own, const Sample& other) {
 // successes disappear.
 bool only_redirects(const Tally& own, const Sample& other) {
     const double successes = 1 - sample_of(own, kRedirects).share();
-    return own.requests >= Judge::kRequestsMin && 2 * own.redirects > own.requests &&
+    return own.requests >= CanaryAnalysis::kRequestsMin && 2 * own.redirects > own.requests &&
            1 - other.share() >= kStarved && successes < kStarved * (1 - other.share());
 }
 
 // On a sidecar with guarded traffic, a few other requests are too small a sample to judge the whole sidecar.
-// RouteJudge still evaluates them.
+// RouteAnalysis still evaluates them.
 bool has_unguarded_traffic(const Counts& counts) {
     if (counts.guarded.requests == 0) return counts.all.requests != 0;
-    return (counts.all - counts.guarded).requests >= Judge::kRequestsMin;
+    return (counts.all - counts.guarded).requests >= CanaryAnalysis::kRequestsMin;
 }
 
 std::string failing_share(const Tally& tally) {
@@ -83,7 +83,7 @@ std::string with_commas(std::uint64_t number) {
                          : fmt::format("{},{:03}", with_commas(number / 1000), number % 1000);
 }
 
-void Judge::add_report(Reporter& reporter, const Counts& counts) {
+void CanaryAnalysis::add_report(Reporter& reporter, const Counts& counts) {
     Counts& before = reporter.counts;
     if (counts.canary != before.canary || counts.millis < before.millis) reporter = {};
     if (counts.millis == before.millis && counts.millis != 0) return;
@@ -115,7 +115,7 @@ void Judge::add_report(Reporter& reporter, const Counts& counts) {
     before = counts;
 }
 
-Judge::CanaryResult Judge::evaluate(Instant now, const std::map<std::string, Counts>& reports) {
+CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate(Instant now, const std::map<std::string, Counts>& reports) {
     if (result_ == CanaryResult::kBad) return result_;
     std::erase_if(reporters_, [&](const auto& known) { return !reports.contains(known.first); });
 
@@ -137,7 +137,7 @@ Judge::CanaryResult Judge::evaluate(Instant now, const std::map<std::string, Cou
     return result_;
 }
 
-Judge::CanaryResult Judge::conclude() {
+CanaryAnalysis::CanaryResult CanaryAnalysis::conclude() {
     if (result_ == CanaryResult::kTooFew) {
         reason_ = fmt::format(
             "the canaries had too few requests: {} of {} after three times the canary duration. "
@@ -147,11 +147,11 @@ Judge::CanaryResult Judge::conclude() {
     }
     if (result_ != CanaryResult::kSuspect) return result_;
 
-    if (worst_route_.evidence >= RouteJudge::Evidence::kStrong) {
-        result_ = fail_trial(worst_route_.text);
+    if (worst_route_.evidence >= RouteAnalysis::Evidence::kStrong) {
+        result_ = fail_canary_phase(worst_route_.text);
     } else if (suspect_rounds_ > kStreak) {
         result_ =
-            fail_trial("the canaries still look worse than the others after three times the canary duration");
+            fail_canary_phase("the canaries still look worse than the others after three times the canary duration");
     } else if (suspect_rounds_ == 0) {
         return CanaryResult::kGood;
     }
@@ -161,7 +161,7 @@ Judge::CanaryResult Judge::conclude() {
 // Returns the median of the non-canary sidecars, over their last window or the whole canary phase. If all
 // clients stick to the canaries, only the canaries' own history shows the usual outcomes, so that history is
 // added.
-Judge::Samples Judge::baseline(bool last_window) const {
+CanaryAnalysis::Samples CanaryAnalysis::baseline(bool last_window) const {
     Samples out;
     for (const Level level : kLevels) {
         std::vector<Sample> others;
@@ -182,7 +182,7 @@ Judge::Samples Judge::baseline(bool last_window) const {
 // Without requests to compare with, the judge cannot know how many 404s are normal. If most of the other
 // sidecars are also not ready, the service is down and its load balancer sends no traffic. The new version
 // may be the fix, so it passes unless it fails most requests.
-Judge::Margins Judge::margins_for(const Sample& usual) const {
+CanaryAnalysis::Margins CanaryAnalysis::margins_for(const Sample& usual) const {
     if (usual.requests >= kComparisonMin) return {.failures = kMoreErrors, .rejections = kMoreRejections};
 
     unsigned others = 0;
@@ -199,27 +199,27 @@ Judge::Margins Judge::margins_for(const Sample& usual) const {
 // Returns whether the canary looks worse than the baseline. Small samples, such as ten successes or a single
 // failure, are inconclusive, so a low-traffic canary's windows are added up before they count toward its
 // streak.
-bool Judge::compare(Reporter& canary, const Margins& margins) {
-    const Sample own = sample_of(canary.unjudged, kRejections);
-    const bool more = fails_more(sample_of(canary.unjudged, kFailures), canary.unjudged_baseline[kFailures],
+bool CanaryAnalysis::compare(Reporter& canary, const Margins& margins) {
+    const Sample own = sample_of(canary.unanalyzed, kRejections);
+    const bool more = fails_more(sample_of(canary.unanalyzed, kFailures), canary.unanalyzed_baseline[kFailures],
                                  margins.failures) ||
-                      fails_more(own, canary.unjudged_baseline[kRejections], margins.rejections);
+                      fails_more(own, canary.unanalyzed_baseline[kRejections], margins.rejections);
     if (own.requests >= kRequestsMin || (more && own.bad >= kFailuresMin)) {
         canary.streak = more ? canary.streak + 1 : 0;
-        canary.unjudged = {};
-        canary.unjudged_baseline = {};
+        canary.unanalyzed = {};
+        canary.unanalyzed_baseline = {};
     }
     return more || canary.streak > 0;
 }
 
-Judge::CanaryResult Judge::close_round(Instant now) {
-    RouteJudge::Reports canaries, others;
+CanaryAnalysis::CanaryResult CanaryAnalysis::close_round(Instant now) {
+    RouteAnalysis::Reports canaries, others;
     for (const auto& [name, reporter] : reporters_)
         (reporter.counts.canary ? canaries : others).push_back(&reporter.counts);
     worst_route_ = routes_.evaluate(std::move(canaries), std::move(others));
     for (const auto& [name, reporter] : reporters_) {
-        const RouteJudge::Finding& guarded = reporter.worst_guarded;
-        if (guarded.evidence == RouteJudge::Evidence::kCertain) return fail_trial(guarded.text);
+        const RouteAnalysis::Finding& guarded = reporter.worst_guarded;
+        if (guarded.evidence == RouteAnalysis::Evidence::kCertain) return fail_canary_phase(guarded.text);
         if (guarded.evidence > worst_route_.evidence) worst_route_ = guarded;
     }
 
@@ -229,17 +229,17 @@ Judge::CanaryResult Judge::close_round(Instant now) {
     if (alerts == CanaryResult::kBad) return alerts;
     const CanaryResult traffic = evaluate_traffic(now);
     if (traffic == CanaryResult::kBad) return traffic;
-    if (worst_route_.evidence == RouteJudge::Evidence::kCertain && requests != CanaryResult::kSuspect)
-        return fail_trial(worst_route_.text);
+    if (worst_route_.evidence == RouteAnalysis::Evidence::kCertain && requests != CanaryResult::kSuspect)
+        return fail_canary_phase(worst_route_.text);
 
     if (canaries_.all.requests < kRequestsMin) return CanaryResult::kTooFew;
     const bool suspect = std::min({requests, alerts, traffic}) == CanaryResult::kSuspect;
     suspect_rounds_ = suspect ? suspect_rounds_ + 1 : 0;
-    return suspect || worst_route_.evidence != RouteJudge::Evidence::kNone ? CanaryResult::kSuspect
+    return suspect || worst_route_.evidence != RouteAnalysis::Evidence::kNone ? CanaryResult::kSuspect
                                                                            : CanaryResult::kGood;
 }
 
-Judge::CanaryResult Judge::evaluate_requests() {
+CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_requests() {
     const Samples lately = baseline(/*last_window=*/true);
     const Samples so_far = baseline(/*last_window=*/false);
     const Margins margins = margins_for(so_far[kFailures]);
@@ -250,9 +250,9 @@ Judge::CanaryResult Judge::evaluate_requests() {
         if (!reporter.counts.canary || !has_unguarded_traffic(reporter.counts)) continue;
         tried += reporter.unguarded;
         if (fresh) {
-            reporter.unjudged += reporter.unguarded;
+            reporter.unanalyzed += reporter.unguarded;
             for (const Level level : kLevels)
-                reporter.unjudged_baseline[level] += lately[level];
+                reporter.unanalyzed_baseline[level] += lately[level];
         }
         ++busy;
         worse += compare(reporter, margins) ? 1 : 0;
@@ -262,7 +262,7 @@ Judge::CanaryResult Judge::evaluate_requests() {
 
     if (fails_far_more(canaries_.unguarded, so_far[kRejections]) ||
         fails_far_more(tried, lately[kRejections]))
-        return fail_trial("the canaries fail far more than the others");
+        return fail_canary_phase("the canaries fail far more than the others");
     if (only_redirects(canaries_.unguarded, so_far[kRedirects])) {
         reason_ =
             "the canaries redirect nearly all requests, perhaps in a loop; if that is intended, use --now";
@@ -273,7 +273,7 @@ Judge::CanaryResult Judge::evaluate_requests() {
     const bool doubtful = busy == 1 && longest == kStreak &&
                           sample_of(tried, kRejections).share() - lately[kRejections].share() < kClearlyMore;
     if (canaries_.all.requests >= kRequestsMin && 2 * bad > busy && !doubtful)
-        return fail_trial(
+        return fail_canary_phase(
             fmt::format("{} of {} canaries fail more than the others for three reports in a row", bad, busy));
     return 2 * worse > busy ? CanaryResult::kSuspect : CanaryResult::kGood;
 }
@@ -281,7 +281,7 @@ Judge::CanaryResult Judge::evaluate_requests() {
 // Alerts reveal problems that requests do not exercise, such as a follower's path to its own service. An
 // alert must last for two reports, because the other sidecars may notice a common cause slightly later. An
 // old alert excuses a canary only if most of the other sidecars have it.
-Judge::CanaryResult Judge::evaluate_alerts() {
+CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_alerts() {
     std::map<AlertId, unsigned> old;
     unsigned others = 0;
     for (const auto& [name, reporter] : reporters_) {
@@ -316,7 +316,7 @@ Judge::CanaryResult Judge::evaluate_alerts() {
 // Checks whether the canaries' traffic has dropped. One quiet window may be chance, so a bad result needs
 // two, and a shortfall of kRequestsMin requests. On the other sidecars only successes count: clients retry
 // failed requests, so a version that fixes a broken service may well reduce the canaries' traffic.
-Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
+CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_traffic(Instant now) {
     struct Flow {
         double requests = 0, expected = 0;
     } tried, elsewhere;
@@ -341,14 +341,14 @@ Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
     if (!starved_since_) starved_since_ = now;
     const double windows = 1 + std::round(seconds_of(now - *starved_since_) / seconds_of(kReportEvery));
     if (windows < 2 || windows * tried.expected < kRequestsMin) return CanaryResult::kSuspect;
-    return fail_trial(
+    return fail_canary_phase(
         "traffic to the canaries fell below one fifth; the route for a load balancer's health check may be "
         "missing");
 }
 
 // Fails the canary phase, and reports the failure whose rate on the canaries most exceeds its rate elsewhere.
 // A failure that is common on all sidecars would not explain the result.
-Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
+CanaryAnalysis::CanaryResult CanaryAnalysis::fail_canary_phase(const std::string& finding) {
     reason_ = finding;
     double greatest = 0;
     for (const auto& [what, count] : canaries_.failures) {
@@ -362,7 +362,7 @@ Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
     return CanaryResult::kBad;
 }
 
-std::string Judge::summary() const {
+std::string CanaryAnalysis::summary() const {
     std::string unguarded =
         fmt::format("{} requests fail; elsewhere {:.1f}%", failing_share(canaries_.unguarded),
                     100 * baseline(/*last_window=*/false)[kRejections].share());
