@@ -157,33 +157,33 @@ class LossReporter {
         : proposal_(proposal), diagnostics_(diagnostics) {}
 
     void add(const Weakening& found, const std::string& what) {
-        const bool allowed = contains(proposal_.allow, found.guardrail);
-        const bool at_once = needs_now(found.guardrail);
+        const bool allowed = contains(proposal_.allow, found.safety_check);
+        const bool at_once = needs_now(found.safety_check);
         const bool now_missing = at_once && proposal_.canary_phase;
         if (allowed && !now_missing) return;
 
-        std::size_t& count = counts_[found.guardrail];
+        std::size_t& count = counts_[found.safety_check];
         ++count;
-        if (count > kPerGuardrailMax) return;
+        if (count > kPerSafetyCheckMax) return;
 
         const std::string key = found.after ? indexed("route", *found.after) : "route";
         const char* const advice =
             allowed ? "; these two config versions must not run side by side, so use --allow "
                     : "; if this is intended, use --allow ";
-        diagnostics_.lost_guardrail(
-            key, what + advice + std::string(found.guardrail) + (at_once ? " --now" : ""), found.guardrail);
+        diagnostics_.lost_safety_check(
+            key, what + advice + std::string(found.safety_check) + (at_once ? " --now" : ""), found.safety_check);
     }
 
   private:
     // A sidecar's report to the control plane is limited to ten lines, and all three guardrails must fit.
-    static constexpr std::size_t kPerGuardrailMax = 3;
+    static constexpr std::size_t kPerSafetyCheckMax = 3;
 
     const Proposal& proposal_;
     Diagnostics& diagnostics_;
     std::map<std::string_view, std::size_t> counts_;
 };
 
-void check_guardrails(const Routing& own, const Routing& version, const Proposal& proposal,
+void check_safety_checks(const Routing& own, const Routing& version, const Proposal& proposal,
                       const EnvLookup& env, Diagnostics& diagnostics) {
     std::vector<Weakening> lost_from_own = weakenings(own.settings, version.settings);
     std::vector<std::string> reported;
@@ -207,9 +207,9 @@ void check_guardrails(const Routing& own, const Routing& version, const Proposal
         std::set<std::pair<std::string_view, std::size_t>> lost;
         for (const Weakening& found :
              lost_from_own.empty() ? lost_from_own : weakenings(own.settings, in_use))
-            lost.emplace(found.guardrail, found.before);
+            lost.emplace(found.safety_check, found.before);
         std::erase_if(lost_from_own,
-                      [&](const Weakening& one) { return lost.contains({one.guardrail, one.before}); });
+                      [&](const Weakening& one) { return lost.contains({one.safety_check, one.before}); });
     }
 
     std::sort(reported.begin(), reported.end());
@@ -268,7 +268,7 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     // The guardrails are checked after the variables are concealed. Their messages quote no value, and must
     // stay intact even if a variable's value equals one of their words.
     if (valid && proposal != nullptr)
-        check_guardrails({*alone.settings, own_document}, {settings, version_document}, *proposal, env,
+        check_safety_checks({*alone.settings, own_document}, {settings, version_document}, *proposal, env,
                          diagnostics);
     if (guards_kept && !diagnostics.has_errors()) result.settings = std::move(settings);
     const std::vector<Diagnostic> lost = diagnostics.take();

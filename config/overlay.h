@@ -7,7 +7,7 @@
 //     version could leak a secret.
 //   * The file puts a leader_guard in front of an endpoint, and the version lets the same requests reach that
 //     endpoint unguarded. A follower's service could then get writes.
-//   * A proposed version loses a guardrail (guardrails.h) that `--allow` does not name. The proposal is
+//   * A proposed version loses a guardrail (safety_checks.h) that `--allow` does not name. The proposal is
 //     compared with the current version, and with those of the file's guardrails that the current version
 //     still has.
 #pragma once

@@ -364,16 +364,16 @@ std::string explain(const Weakening& found, const Value& before, const Value& af
            (new_label == old_label ? "" : " (see the new " + new_label + ")");
 }
 
-std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after,
+std::vector<LostSafetyCheck> lost_safety_checks(std::string_view before, std::string_view after,
                                            std::string_view service) {
     const Value old_document = document_of(before);
     const Value new_document = document_of(after);
     const Settings old_settings = routing_settings(old_document, service);
     const Settings new_settings = routing_settings(new_document, service);
 
-    std::vector<LostGuardrail> out;
+    std::vector<LostSafetyCheck> out;
     for (const Weakening& found : weakenings(old_settings, new_settings))
-        out.push_back({std::string(found.guardrail), explain(found, old_document, new_document)});
+        out.push_back({std::string(found.safety_check), explain(found, old_document, new_document)});
     return out;
 }
 

@@ -10,7 +10,7 @@
 #include <string_view>
 #include <vector>
 
-#include "config/guardrails.h"
+#include "config/safety_checks.h"
 #include "config/text/document.h"
 
 namespace outrider::config {
@@ -44,17 +44,17 @@ struct VersionText {
 // sidecars check everything else.
 VersionText version_from(const std::string& name, std::string_view file, std::string_view service);
 
-struct LostGuardrail {
-    std::string guardrail;  // a word of `--allow`
+struct LostSafetyCheck {
+    std::string safety_check;  // a word of `--allow`
     std::string text;       // "route 'pay' loses its callers"
 };
 
-// Returns the guardrails (guardrails.h) that are lost if the text `after` replaces `before`. Each text is a
+// Returns the guardrails (safety_checks.h) that are lost if the text `after` replaces `before`. Each text is a
 // whole file or a stored version. A text that is empty or not TOML has no routes.
 //
 // A route without a namespace is assumed to have the namespace `service`. Whether that is true depends on the
 // route's store, so the sidecars check this case again.
-std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after,
+std::vector<LostSafetyCheck> lost_safety_checks(std::string_view before, std::string_view after,
                                            std::string_view service = {});
 
 // Returns a sentence that describes `found`. It names the routes as the two documents write them.

@@ -230,11 +230,11 @@ std::string options_to_repeat(const CLI::App& undo) {
     return out;
 }
 
-std::vector<rollout::Undo::Loss> guardrails_lost_between(const std::string& before,
+std::vector<rollout::Undo::Loss> safety_checks_lost_between(const std::string& before,
                                                          const std::string& after) {
     std::vector<rollout::Undo::Loss> out;
-    for (config::LostGuardrail& lost : config::lost_guardrails(before, after))
-        out.push_back({std::move(lost.guardrail), std::move(lost.text)});
+    for (config::LostSafetyCheck& lost : config::lost_safety_checks(before, after))
+        out.push_back({std::move(lost.safety_check), std::move(lost.text)});
     return out;
 }
 
@@ -299,7 +299,7 @@ void add_rollout_undo(CLI::App& undo, const std::shared_ptr<RolloutArguments>& a
     undo.add_flag("--now")->description("Has no effect: a rollback never has a canary phase");
     undo.callback([arguments, &undo] {
         arguments->undo_request = rollout::Undo::Request{.to = arguments->number,
-                                                         .compare = guardrails_lost_between,
+                                                         .compare = safety_checks_lost_between,
                                                          .options = options_to_repeat(undo),
                                                          .signed_by = arguments->signed_by};
         *arguments->options->exit_code = run_rollout(*arguments);
@@ -335,7 +335,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--without", plan.without, "Do not wait for these sidecars")
             ->delimiter(',')
             ->allow_extra_args(false);
-        // Messages and docs call a guardrail (config/guardrails.h) a "safety check".
+        // Messages and docs call a guardrail (config/safety_checks.h) a "safety check".
         one->add_option("--allow", plan.allow, "Allow the config version to fail this safety check")
             ->delimiter(',')
             ->allow_extra_args(false)

@@ -51,12 +51,12 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
         return line.find("${") != std::string::npos;
     });
     rollout::Lines lost;
-    for (const config::LostGuardrail& one :
-         config::lost_guardrails(current, version.text, plan.keys.service)) {
-        lost.push_back(fmt::format("{}; this requires --allow {}{}", one.text, one.guardrail,
-                                   config::needs_now(one.guardrail) ? " --now" : ""));
+    for (const config::LostSafetyCheck& one :
+         config::lost_safety_checks(current, version.text, plan.keys.service)) {
+        lost.push_back(fmt::format("{}; this requires --allow {}{}", one.text, one.safety_check,
+                                   config::needs_now(one.safety_check) ? " --now" : ""));
         const bool allowed =
-            rollout::listed(plan.allow, one.guardrail) && !(plan.canary_phase && config::needs_now(one.guardrail));
+            rollout::listed(plan.allow, one.safety_check) && !(plan.canary_phase && config::needs_now(one.safety_check));
         if (certain && !allowed && plan.objection.empty()) plan.objection = lost.back();
     }
     print_diff_lines(run, "warning", lost, changes_max);

@@ -10,7 +10,7 @@
 #include "cli/inject/autoscalers.h"
 #include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
-#include "config/guardrails.h"
+#include "config/safety_checks.h"
 #include "config/rules/reachable_clusters.h"
 #include "config/text/syntax.h"
 
@@ -69,7 +69,7 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     const Result<config::Settings> before = load_sidecar_file(workload, earlier);
     if (!before) return;
     for (const config::Weakening& loss : config::weakenings(*before, *plan.settings)) {
-        if (loss.guardrail != config::kKeys) continue;
+        if (loss.safety_check != config::kKeys) continue;
         if (loss.after && plan.opt_outs.keys.contains(*loss.after)) continue;
         workload.warn(fmt::format("a retry across this change may be executed twice: route {} {}",
                                   before->routes[loss.before].name, loss.reason));

@@ -295,7 +295,7 @@ std::string encode(const Report& value) {
              {"why", cut_lines(value.why)}};
     if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
     if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
-    if (!value.guardrails.empty()) out["guardrails"] = cut_lines(value.guardrails);
+    if (!value.safety_checks.empty()) out["guardrails"] = cut_lines(value.safety_checks);
     if (!value.changed_groups.empty()) out["changed_groups"] = value.changed_groups;
     if (value.draining) out["draining"] = true;
     if (value.no_version) out["no_version"] = true;
@@ -324,7 +324,7 @@ void decode(std::string_view text, Report& out) {
     out.checked = as_id(in, "checked");
     out.why = as_lines(json::at(in, "why"), kLinesMax);
     out.warnings = as_lines(json::at(in, "warnings"), kLinesMax);
-    out.guardrails = as_lines(json::at(in, "guardrails"), kLinesMax);
+    out.safety_checks = as_lines(json::at(in, "guardrails"), kLinesMax);
     out.changed_groups = as_lines(json::at(in, "changed_groups"), kLeadsMax);
     out.draining = json::flag_of(json::at(in, "draining")).value_or(false);
     out.no_version = json::flag_of(json::at(in, "no_version")).value_or(false);

@@ -272,7 +272,7 @@ struct Report {
     bool no_version = false;
 
     // Entry i is the word of `--allow` that would lift why[i], or is empty.
-    Lines guardrails{};
+    Lines safety_checks{};
 
     // The sidecar accepts only versions that one of these keys has signed. Without keys it
     // needs no signature.

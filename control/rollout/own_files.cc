@@ -11,10 +11,10 @@ namespace outrider::rollout {
 namespace {
 
 // A report can contain arbitrary strings, so only the known guardrail names are included in the result.
-std::string known_guardrails(const Lines& words) {
+std::string known_safety_checks(const Lines& words) {
     Lines out;
-    for (const char* const guardrail : {"callers", "keys", "ranges"}) {
-        if (listed(words, guardrail)) out.emplace_back(guardrail);
+    for (const char* const safety_check : {"callers", "keys", "ranges"}) {
+        if (listed(words, safety_check)) out.emplace_back(safety_check);
     }
     return fmt::format("{}", fmt::join(out, ", "));
 }
@@ -22,7 +22,7 @@ std::string known_guardrails(const Lines& words) {
 }  // namespace
 
 std::string describe(const OwnFile& file) {
-    const std::string weaker = known_guardrails(file.weaker), stricter = known_guardrails(file.stricter);
+    const std::string weaker = known_safety_checks(file.weaker), stricter = known_safety_checks(file.stricter);
     if (stricter.empty()) return weaker.empty() ? "" : "weaker in " + weaker;
     return (weaker.empty() ? "" : "weaker in " + weaker + " and ") + "stricter in " + stricter;
 }

@@ -1,4 +1,4 @@
-// Identifies the sidecars whose local config file has different guardrails (config/guardrails.h) from the
+// Identifies the sidecars whose local config file has different guardrails (config/safety_checks.h) from the
 // current config version, or was edited without effect because a version overrides it. Pure.
 //
 // Operators expect a rollout to override the files that the sidecars have at that time. A commit therefore

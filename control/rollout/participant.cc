@@ -260,7 +260,7 @@ void Participant::on_text(Instant now, const VersionId& id, std::optional<std::s
     }
 }
 
-void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails,
+void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines safety_checks,
                              Lines changed_groups) {
     reported_digests_ = digests_;
     for (auto& [id, candidate] : candidates_) {
@@ -268,7 +268,7 @@ void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lin
         candidate.stage = Candidate::Stage::kChecked;
         candidate.why = std::move(why);
         candidate.warnings = std::move(warnings);
-        candidate.guardrails = std::move(guardrails);
+        candidate.safety_checks = std::move(safety_checks);
         candidate.changed_groups = std::move(changed_groups);
         return;
     }
@@ -466,7 +466,7 @@ Report Participant::report() const {
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
     out.digests = reported_digests_;
-    out.guardrails = vote_.guardrails;
+    out.safety_checks = vote_.safety_checks;
     out.changed_groups = vote_.changed_groups;
     out.no_version = !started_ || suspended();
     out.public_keys = public_keys_;

@@ -149,7 +149,7 @@ class Participant {
 
     // Ends a Check. The lists become the members of Report with the same names, so an empty `why` means yes.
     // The result of an outdated round is ignored.
-    void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails = {},
+    void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines safety_checks = {},
                     Lines changed_groups = {});
 
     // These end a Save and a Serve. An empty `error` or `why` means success.
@@ -245,7 +245,7 @@ class Participant {
         Version version;
         Instant fetch_at{};
         std::uint64_t round = 0;
-        Lines why, warnings, guardrails, changed_groups;
+        Lines why, warnings, safety_checks, changed_groups;
 
         // True for the version in `next`, and false for the committed one.
         bool proposed = false;

@@ -15,12 +15,12 @@ namespace {
 // A dead sidecar stays registered until its lease expires, and an undo should not wait that long.
 constexpr Duration kStragglerTimeout = 3s;
 
-struct GuardrailWord {
+struct SafetyCheckWord {
     std::string_view allow;
     // A config that does not contain this setting does not have the guardrail.
     const char* setting;
 };
-constexpr GuardrailWord kGuardrailWords[] = {
+constexpr SafetyCheckWord kSafetyCheckWords[] = {
     {"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "ranges"}};
 
 Current commit_of(std::uint64_t number, const Record& record) {
@@ -251,22 +251,22 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
         // not need --allow.
         if (listed(view_.next->canaries, name)) continue;
         compared |= sidecar.report->serves == from;
-        for (const GuardrailWord& guardrail : kGuardrailWords) {
-            const std::string word(guardrail.allow);
+        for (const SafetyCheckWord& safety_check : kSafetyCheckWords) {
+            const std::string word(safety_check.allow);
             if (listed(sidecar.report->own_file.weaker, word)) weaker[word].push_back(name);
         }
     }
 
     std::vector<Loss> lost;
-    for (const auto& [guardrail, names] : weaker)
-        lost.push_back({guardrail, fmt::format("{}: the local config file is weaker in {}", some_names(names),
-                                               guardrail)});
-    for (const GuardrailWord& guardrail : kGuardrailWords) {
-        if (compared || text.find(guardrail.setting) == std::string::npos) continue;
+    for (const auto& [safety_check, names] : weaker)
+        lost.push_back({safety_check, fmt::format("{}: the local config file is weaker in {}", some_names(names),
+                                               safety_check)});
+    for (const SafetyCheckWord& safety_check : kSafetyCheckWords) {
+        if (compared || text.find(safety_check.setting) == std::string::npos) continue;
         lost.push_back(
-            {std::string(guardrail.allow), fmt::format("no sidecar serves version {}, so none can tell "
+            {std::string(safety_check.allow), fmt::format("no sidecar serves version {}, so none can tell "
                                                        "whether its local config file has that version's {}",
-                                                       from, guardrail.allow)});
+                                                       from, safety_check.allow)});
     }
     return lost;
 }
@@ -287,11 +287,11 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
             continue;
         }
         const Report& report = sidecar.report.value;
-        for (std::size_t i = 0; i < std::min(report.why.size(), report.guardrails.size()); ++i) {
+        for (std::size_t i = 0; i < std::min(report.why.size(), report.safety_checks.size()); ++i) {
             // Accept only known guardrail names, because the name becomes part of a command that is printed
             // for the operator.
-            if (contains(kGuardrailWords, report.guardrails[i], &GuardrailWord::allow))
-                objections[report.guardrails[i]][report.why[i]].push_back(name);
+            if (contains(kSafetyCheckWords, report.safety_checks[i], &SafetyCheckWord::allow))
+                objections[report.safety_checks[i]][report.why[i]].push_back(name);
         }
     }
 
@@ -319,9 +319,9 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
                            ": not responding, so the safety checks were not run on the local config file");
     }
     std::vector<Loss> lost;
-    for (const auto& [guardrail, remarks] : objections) {
+    for (const auto& [safety_check, remarks] : objections) {
         for (std::string& line : remark_lines(remarks))
-            lost.push_back({guardrail, std::move(line)});
+            lost.push_back({safety_check, std::move(line)});
     }
     return lost;
 }
@@ -330,7 +330,7 @@ bool Undo::allowed(const std::vector<Loss>& lost) {
     std::set<std::string> missing;
     for (const Loss& loss : lost) {
         say("warning", loss.text);
-        if (!listed(plan_.allow, loss.guardrail)) missing.insert(loss.guardrail);
+        if (!listed(plan_.allow, loss.safety_check)) missing.insert(loss.safety_check);
     }
     if (missing.empty()) return true;
 

@@ -24,7 +24,7 @@ class Undo final : public Command {
   public:
     // Describes a guardrail that the undo would weaken.
     struct Loss {
-        std::string guardrail;  // a word of --allow
+        std::string safety_check;  // a word of --allow
         std::string text;
     };
 

@@ -1,7 +1,7 @@
 """A rollout does not remove a protection unless the operator allows it, and does not store secrets
 (docs/reference/rollouts.md, "Safety checks").
 
-tests/config/guardrails_test.cc covers the individual ways to lose a protection.
+tests/config/safety_checks_test.cc covers the individual ways to lose a protection.
 """
 import json
 import signal

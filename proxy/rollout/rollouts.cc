@@ -308,7 +308,7 @@ void Rollouts::carry_out(const Participant::Check& check) {
     if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.resolve_names) {
         participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings),
-                                 std::move(found.guardrails), std::move(found.changed_groups));
+                                 std::move(found.safety_checks), std::move(found.changed_groups));
         return;
     }
     lookups_.push_back({.round = check.round,

@@ -36,7 +36,7 @@ class Rollouts final : private Timer {
         // The version's clusters, whose host names are resolved before the switch.
         std::vector<config::ClusterSettings> clusters;
 
-        rollout::Lines guardrails{};
+        rollout::Lines safety_checks{};
         rollout::Lines changed_groups{};
     };
 

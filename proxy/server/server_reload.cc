@@ -6,7 +6,7 @@
 
 #include "base/log.h"
 #include "base/sha256.h"
-#include "config/guardrails.h"
+#include "config/safety_checks.h"
 #include "config/rules/validate.h"
 #include "config/text/source.h"
 #include "config/text/variables.h"
@@ -76,7 +76,7 @@ std::map<std::string, std::string> key_losses(const config::Settings& now, const
     std::map<std::string, std::string> out;
     if (now.stores.empty() || now.routes == next.routes) return out;
     for (const config::Weakening& found : config::weakenings(now, next)) {
-        if (found.guardrail != config::kKeys) continue;
+        if (found.safety_check != config::kKeys) continue;
         const config::RouteSettings& route = now.routes[found.before];
         std::string loss = "route '" + route.name + "' " + std::string(found.reason);
         if (found.after && next.routes[*found.after].name != route.name)

@@ -4,7 +4,7 @@
 #include <filesystem>
 
 #include "base/process_limits.h"
-#include "config/guardrails.h"
+#include "config/safety_checks.h"
 #include "config/overlay.h"
 #include "config/text/source.h"
 #include "config/version_text.h"
@@ -121,7 +121,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         } else {
             found.why = std::move(result.messages);
             for (const config::Diagnostic& error : loaded.diagnostics)
-                found.guardrails.push_back(error.guardrail);
+                found.safety_checks.push_back(error.safety_check);
         }
         return found;
     };
@@ -137,8 +137,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         Rollouts::OwnFile out{config::Variables(own_file_.document, config::process_environment()), {}};
         if (!rollouts_->participant().serving().text) return out;
         if (const auto& own = own_file_.loaded.settings) {
-            out.differs = {config::guardrails_of(config::weakenings(snapshot_->settings, *own)),
-                           config::guardrails_of(config::weakenings(*own, snapshot_->settings))};
+            out.differs = {config::safety_checks_of(config::weakenings(snapshot_->settings, *own)),
+                           config::safety_checks_of(config::weakenings(*own, snapshot_->settings))};
         }
         return out;
     };

@@ -104,8 +104,8 @@ TEST(Deprecated, SafetyChecksCompareAcrossSpellings) {
                " }\n[[cluster]]\nname = 'app'\nendpoints = ['127.0.0.1:3000']\n";
     };
     const std::string stored = version("window = '7d', on_unknown = 'fence'");
-    EXPECT_TRUE(lost_guardrails(stored, version("ttl = '7d', on_unknown = 'exactly-once'")).empty());
-    EXPECT_FALSE(lost_guardrails(stored, version("ttl = '2d', on_unknown = 'exactly-once'")).empty());
+    EXPECT_TRUE(lost_safety_checks(stored, version("ttl = '7d', on_unknown = 'exactly-once'")).empty());
+    EXPECT_FALSE(lost_safety_checks(stored, version("ttl = '2d', on_unknown = 'exactly-once'")).empty());
 }
 
 }  // namespace

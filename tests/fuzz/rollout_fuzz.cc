@@ -100,7 +100,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const std::string stored = config::routing_text(bytes);
     require(config::differences(bytes, stored).empty(), "the stored text has the file's routes and clusters");
     require(config::version_from("", stored, "").left_out.empty(), "the stored text has no other section");
-    config::lost_guardrails(bytes, kOwn);
-    config::lost_guardrails(kOwn, bytes);
+    config::lost_safety_checks(bytes, kOwn);
+    config::lost_safety_checks(kOwn, bytes);
     return 0;
 }

@@ -55,12 +55,12 @@ class UndoTest : public testing::Test {
         set(keys_.next(), encode(next), lease);
     }
     void report(const std::string& name, std::uint64_t serves, const VersionId& checked = {}, Lines why = {},
-                Lines weaker = {}, Lines guardrails = {}) {
+                Lines weaker = {}, Lines safety_checks = {}) {
         Report value;
         value.serves = serves;
         value.checked = checked;
         value.why = std::move(why);
-        value.guardrails = std::move(guardrails);
+        value.safety_checks = std::move(safety_checks);
         value.own_file.weaker = std::move(weaker);
         set(keys_.registry() + name, "{}", kSidecars);
         set(keys_.reports() + name, encode(value), kSidecars);

@@ -1,4 +1,4 @@
-#include "config/guardrails.h"
+#include "config/safety_checks.h"
 
 #include <gmock/gmock.h>
 
@@ -8,7 +8,7 @@
 #include "config/text/field_printer.h"
 #include "config/version_text.h"
 
-namespace outrider::config::guardrails_test {
+namespace outrider::config::safety_checks_test {
 namespace {
 
 std::string route(const std::string& keys = "", const std::string& target = "cluster = 'app'",
@@ -25,15 +25,15 @@ const std::string kApp = cluster("app", "'127.0.0.1:3000'") + cluster("site", "'
 // Returns the names that `--allow` needs to permit this change.
 std::string lost(const std::string& before, const std::string& after) {
     std::set<std::string> words;
-    for (const LostGuardrail& one : lost_guardrails(before + kApp, after + kApp))
-        words.insert(one.guardrail);
+    for (const LostSafetyCheck& one : lost_safety_checks(before + kApp, after + kApp))
+        words.insert(one.safety_check);
     return joined({words.begin(), words.end()}, " ");
 }
 
 const std::string kWeb = "callers = ['spiffe://a/web']\n";
 const std::string kAdmin = route(kWeb + "match.path_prefix = '/admin'");
 
-TEST(Guardrails, AListOfCallersMayOnlyNarrow) {
+TEST(SafetyChecks, AListOfCallersMayOnlyNarrow) {
     const auto calling = [](const std::string& list) { return route("callers = [" + list + "]"); };
     const std::string before = calling("'spiffe://a/web', 'spiffe://b/*', 's*'");
     for (const char* const list : {"'spiffe://a/web'", "'spiffe://b/x', 'spiffe://b/y/*'", "'shop', 'st*'"})
@@ -46,7 +46,7 @@ TEST(Guardrails, AListOfCallersMayOnlyNarrow) {
     EXPECT_EQ(lost(route(), before), "");
 }
 
-TEST(Guardrails, NoRouteMayTakeRequestsFromCallers) {
+TEST(SafetyChecks, NoRouteMayTakeRequestsFromCallers) {
     const std::string health = route("match.path = '/health'");
     for (const std::string& after : {
              route(),                                                  // removed
@@ -72,7 +72,7 @@ TEST(Guardrails, NoRouteMayTakeRequestsFromCallers) {
         EXPECT_EQ(lost(health + kAdmin + route(), after), "") << after;
 }
 
-TEST(Guardrails, NoOtherRouteMayBypassCallers) {
+TEST(SafetyChecks, NoOtherRouteMayBypassCallers) {
     const std::string stripped = "match.path_prefix = '/v2'\nrewrite.prefix = '/'";
     EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(stripped) + route()), "callers");
     EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(stripped, "cluster = 'site'") + route()), "");
@@ -98,7 +98,7 @@ TEST(Guardrails, NoOtherRouteMayBypassCallers) {
 
 const std::string kPay = "name = 'pay'\nmatch.path_prefix = '/pay'\nidempotency.store = 'a'\n";
 
-TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
+TEST(SafetyChecks, KeysKeepTheirNamesAndTheirLifetime) {
     for (const char* const change :
          {"scope = ['source']", "header = 'Key'", "key = ['json:/id']", "mode = 'webhook'", "namespace = 'n'",
           "methods = ['POST']", "ttl = '23h'", "on_unknown = 'reexecute'"})
@@ -114,7 +114,7 @@ TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
     EXPECT_EQ(lost(route(), route(kPay)), "");
 }
 
-TEST(Guardrails, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
+TEST(SafetyChecks, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
     const std::string is_exactly_once = route(kPay + "idempotency.on_unknown = 'exactly-once'");
     const std::string puts = route("match.methods = ['PUT']");
     EXPECT_EQ(lost(is_exactly_once, puts + is_exactly_once), "keys");
@@ -122,13 +122,13 @@ TEST(Guardrails, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
     EXPECT_EQ(lost(is_exactly_once, route(kPay)), "");
 }
 
-TEST(Guardrails, ConfigVersionLeavesTheDefaultNamespaceToTheSidecars) {
+TEST(SafetyChecks, ConfigVersionLeavesTheDefaultNamespaceToTheSidecars) {
     const std::string named = route(kPay + "idempotency.namespace = 'shop'");
-    EXPECT_EQ(lost_guardrails(route(kPay), named, "shop").size(), 0U);
-    EXPECT_EQ(lost_guardrails(route(kPay), named, "mail").size(), 1U);
+    EXPECT_EQ(lost_safety_checks(route(kPay), named, "shop").size(), 0U);
+    EXPECT_EQ(lost_safety_checks(route(kPay), named, "mail").size(), 1U);
 }
 
-TEST(Guardrails, ContentModeKeepsTheKeysOfClients) {
+TEST(SafetyChecks, ContentModeKeepsTheKeysOfClients) {
     const std::string content = route(kPay + "idempotency.mode = 'content'\nidempotency.cookies = ['s']");
     const std::string request = kPay + "idempotency.cookies = ['s']\n";
     EXPECT_EQ(lost(route(request), content), "");
@@ -136,14 +136,14 @@ TEST(Guardrails, ContentModeKeepsTheKeysOfClients) {
     EXPECT_EQ(lost(content, route(request)), "keys");
 }
 
-TEST(Guardrails, OtherCookiesAreOtherCredentials) {
+TEST(SafetyChecks, OtherCookiesAreOtherCredentials) {
     const auto with = [](const std::string& list) { return route(kPay + "idempotency.cookies = " + list); };
     EXPECT_EQ(lost(route(kPay), with("['a']")), "keys");
     EXPECT_EQ(lost(with("['a']"), with("['a', 'b']")), "keys");
     EXPECT_EQ(lost(with("['a', 'b']"), with("['b', 'a']")), "");
 }
 
-TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
+TEST(SafetyChecks, ARouteWithKeysLosesNoRequestThatHasAKey) {
     const std::string old = route("match.path = '/pay/old'");
     for (const std::string& after : {old + route("match.path = '/new'") + route(kPay) + route(),
                                      route("match.methods = ['GET']") + route(kPay),
@@ -156,7 +156,7 @@ TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
         EXPECT_EQ(lost(old + route(kPay), after), "keys") << after;
 }
 
-TEST(Guardrails, ARouteThatExecutesNothingLosesNoKeysAndHidesNoLoss) {
+TEST(SafetyChecks, ARouteThatExecutesNothingLosesNoKeysAndHidesNoLoss) {
     for (const char* const action : {"respond.status = 403", "redirect = { host = 'docs', status = 301 }"}) {
         for (const char* const match : {"match.path = '/pay/old'", "match.path_prefix = '/pay'", ""}) {
             const std::string closed = route(match, action);
@@ -168,7 +168,7 @@ TEST(Guardrails, ARouteThatExecutesNothingLosesNoKeysAndHidesNoLoss) {
     }
 }
 
-TEST(Guardrails, NoRedirectMayResendAllRequestsOfARouteWithKeys) {
+TEST(SafetyChecks, NoRedirectMayResendAllRequestsOfARouteWithKeys) {
     const std::string all = route("match.path_prefix = '/pay'", "redirect.prefix = '/v2'") + route(kPay);
     EXPECT_EQ(lost(route(kPay), all), "keys");
     EXPECT_EQ(lost(all, all + route()), "");
@@ -176,7 +176,7 @@ TEST(Guardrails, NoRedirectMayResendAllRequestsOfARouteWithKeys) {
               "");
 }
 
-TEST(Guardrails, ARouteInAnotherLetterCaseMustKeepTheKeysThatItTakes) {
+TEST(SafetyChecks, ARouteInAnotherLetterCaseMustKeepTheKeysThatItTakes) {
     const std::string upper = "match.path_prefix = '/Pay'\n";
     const std::string other_store = route(upper + "idempotency.store = 'b'") + route(kPay);
     EXPECT_EQ(lost(route(kPay), other_store), "keys");
@@ -192,7 +192,7 @@ std::string ranges(const std::string& from, const std::string& key = "header:Acc
 const std::string kHalves = "'' = 'a', m = 'm'";
 const std::string kShards = cluster("a", "'a0:1', 'a1:1'") + cluster("m", "'m0:1'");
 
-TEST(Guardrails, EachKeyStaysWithItsShard) {
+TEST(SafetyChecks, EachKeyStaysWithItsShard) {
     for (const std::string& after :
          {ranges("'' = 'a', n = 'm'") + kShards, ranges("'' = 'a', m = 'm', x = 'app'") + kShards,
           ranges("'' = 'm', m = 'a'") + kShards, ranges(kHalves, "query:account") + kShards,
@@ -211,7 +211,7 @@ TEST(Guardrails, EachKeyStaysWithItsShard) {
     EXPECT_EQ(lost(route(), route("", "cluster = 'site'")), "");
 }
 
-TEST(Guardrails, HashBalancersAndPartitionsCountAsSharding) {
+TEST(SafetyChecks, HashBalancersAndPartitionsCountAsSharding) {
     const auto hashed = [](const std::string& endpoints, const std::string& keys) {
         return route("", "cluster = 'h'") + cluster("h", endpoints, keys);
     };
@@ -223,7 +223,7 @@ TEST(Guardrails, HashBalancersAndPartitionsCountAsSharding) {
     EXPECT_EQ(lost(route("leader_guard = 'a'"), route("leader_guard = 'b'")), "ranges");
 }
 
-TEST(Guardrails, VariablesAreComparedAsWritten) {
+TEST(SafetyChecks, VariablesAreComparedAsWritten) {
     const auto text = [](const std::string& who, const std::string& shard) {
         return route("match.path_prefix = '${BASE}'\ncallers = ['spiffe://${DOMAIN}/" + who + "']",
                      "ranges = { key = '${KEY}', from = { '' = 'app', m = 'm' } }") +
@@ -243,7 +243,7 @@ RouteSettings keyed_route(const std::string& name, MatchSettings match) {
 }
 
 // Each route in the first half overlaps each route in the second half.
-TEST(Guardrails, TheBoundOnWorkAdmitsThousandsOfRoutes) {
+TEST(SafetyChecks, TheBoundOnWorkAdmitsThousandsOfRoutes) {
     Settings before;
     for (int i = 0; i < 3000; ++i) {
         const std::string name = std::to_string(i);
@@ -255,7 +255,7 @@ TEST(Guardrails, TheBoundOnWorkAdmitsThousandsOfRoutes) {
     after.routes.insert(after.routes.begin(), keyed_route("new", {"", "", "", {"GET"}, {}}));
     EXPECT_EQ(weakenings(before, after).size(), 0U);
     std::reverse(after.routes.begin(), after.routes.end());
-    EXPECT_THAT(guardrails_of(weakenings(before, after)), testing::ElementsAre("keys"));
+    EXPECT_THAT(safety_checks_of(weakenings(before, after)), testing::ElementsAre("keys"));
 }
 
 // Each request is represented by the narrowest match that selects it.
@@ -285,7 +285,7 @@ RouteSettings random_route(Random& random) {
     return out;
 }
 
-TEST(Guardrails, AgreesWithRoutingEveryRequest) {
+TEST(SafetyChecks, AgreesWithRoutingEveryRequest) {
     const std::vector<MatchSettings> requests = all_requests();
     Random random(1);
     for (int round = 0; round < 2000; ++round) {
@@ -307,9 +307,9 @@ TEST(Guardrails, AgreesWithRoutingEveryRequest) {
             const bool keyed = request.methods[0] == "POST" || request.methods[0] == "PATCH";
             if (keyed && (is == nullptr || is->name != was->name)) expected.insert("keys");
         }
-        ASSERT_THAT(guardrails_of(weakenings(before, after)), testing::ElementsAreArray(expected)) << round;
+        ASSERT_THAT(safety_checks_of(weakenings(before, after)), testing::ElementsAreArray(expected)) << round;
     }
 }
 
 }  // namespace
-}  // namespace outrider::config::guardrails_test
+}  // namespace outrider::config::safety_checks_test

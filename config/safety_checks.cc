@@ -1,4 +1,4 @@
-#include "config/guardrails.h"
+#include "config/safety_checks.h"
 
 #include <algorithm>
 #include <map>
@@ -17,7 +17,7 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kGuardrailWorkMax = 30'000'000;  // comparisons; under a second
+constexpr std::size_t kSafetyCheckWorkMax = 30'000'000;  // comparisons; under a second
 constexpr std::string_view kTooMany = "cannot be compared, because too many routes change at once";
 
 using Route = RouteSettings;
@@ -117,8 +117,8 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
 // Returns whether to ignore `route` when comparing idempotency settings. A route that responds or redirects
 // executes nothing, but the keys must still exist when a later change removes that route. The exception is a
 // 307 or 308 for all requests of `keyed`, because clients would then send each retry somewhere else.
-bool is_skipped(const Route& route, std::string_view guardrail, const Route& keyed) {
-    if (guardrail != kKeys) return false;
+bool is_skipped(const Route& route, std::string_view safety_check, const Route& keyed) {
+    if (safety_check != kKeys) return false;
     if (!route.redirect) return route.respond.has_value();
     return route.redirect->status < 307 || !shadows(route.match, keyed.match);
 }
@@ -258,16 +258,16 @@ class Comparison {
         return out;
     }
 
-    bool exhausted() const { return work_ > kGuardrailWorkMax; }
+    bool exhausted() const { return work_ > kSafetyCheckWorkMax; }
 
-    void record_loss(std::string_view guardrail, std::size_t old_index, std::optional<std::size_t> new_index,
+    void record_loss(std::string_view safety_check, std::size_t old_index, std::optional<std::size_t> new_index,
                      std::string_view reason) {
-        found_.push_back({.guardrail = guardrail, .before = old_index, .after = new_index, .reason = reason});
+        found_.push_back({.safety_check = safety_check, .before = old_index, .after = new_index, .reason = reason});
     }
 
     // Asks `judge` about each new route in `candidates` that gets requests of the old route. Only requests
     // with one of `methods` count, or all if that list is empty. Returns whether a loss was recorded.
-    bool follow(std::string_view guardrail, std::size_t old_index, const std::vector<std::string>& methods,
+    bool follow(std::string_view safety_check, std::size_t old_index, const std::vector<std::string>& methods,
                 const std::vector<std::size_t>& candidates, LossCheck loss_check) {
         const Route& old_route = old_.routes[old_index];
         MatchSettings by_method;
@@ -280,35 +280,35 @@ class Comparison {
             // An earlier old route had the same match, so `old_route` never got these requests. This shortcut
             // makes unchanged routes cheap to compare.
             if (same_match_[new_index] < old_index &&
-                !is_skipped(old_.routes[same_match_[new_index]], guardrail, old_route))
+                !is_skipped(old_.routes[same_match_[new_index]], safety_check, old_route))
                 continue;
             const Route& new_route = new_.routes[new_index];
-            if (new_route.listener != old_route.listener || is_skipped(new_route, guardrail, old_route))
+            if (new_route.listener != old_route.listener || is_skipped(new_route, safety_check, old_route))
                 continue;
             if (same_match_[new_index] != old_index && exhausted()) {
-                record_loss(guardrail, old_index, std::nullopt, kTooMany);
+                record_loss(safety_check, old_index, std::nullopt, kTooMany);
                 return true;
             }
 
             std::optional<MatchSettings> both = overlap(*wanted, new_route.match, work_);
             // A route with idempotency keys also gets the paths that differ from its own only in letter case.
             // So the new route may take such requests from an old route that matches by prefix.
-            if (!both && guardrail == kKeys && new_route.idempotency && old_route.match.path.empty())
+            if (!both && safety_check == kKeys && new_route.idempotency && old_route.match.path.empty())
                 both = overlap(wanted_in_lower_case, lower_case_matches_[new_index], work_);
             if (!both) continue;
 
-            if (const auto why = check_requests(guardrail, *both, old_index, new_index, loss_check);
+            if (const auto why = check_requests(safety_check, *both, old_index, new_index, loss_check);
                 !why.empty()) {
-                record_loss(guardrail, old_index, new_index, why);
+                record_loss(safety_check, old_index, new_index, why);
                 return true;
             }
             if (shadows(new_route.match, *wanted, work_)) return false;
         }
 
         // The remaining requests match none of the candidates.
-        const std::string_view why = check_requests(guardrail, *wanted, old_index, new_.routes.size(), loss_check);
+        const std::string_view why = check_requests(safety_check, *wanted, old_index, new_.routes.size(), loss_check);
         if (why.empty()) return false;
-        record_loss(guardrail, old_index, std::nullopt, why);
+        record_loss(safety_check, old_index, std::nullopt, why);
         return true;
     }
 
@@ -316,13 +316,13 @@ class Comparison {
     // affected requests. A `new_index` past the last route means that no new route matches. shadows() cannot
     // detect that several routes cover `requests` together, so the requests are split by method and path into
     // parts that only a single route can cover.
-    std::string_view check_requests(std::string_view guardrail, MatchSettings requests, std::size_t old_index,
+    std::string_view check_requests(std::string_view safety_check, MatchSettings requests, std::size_t old_index,
                                     std::size_t new_index, LossCheck loss_check) {
         const std::string& listener = old_.routes[old_index].listener;
         const auto taken = [&](const Side& side, std::size_t end, const MatchSettings& part) {
             return std::any_of(side.routes.data(), side.routes.data() + end, [&](const Route& earlier) {
                 return earlier.listener == listener &&
-                       !is_skipped(earlier, guardrail, old_.routes[old_index]) &&
+                       !is_skipped(earlier, safety_check, old_.routes[old_index]) &&
                        shadows(earlier.match, part, work_);
             });
         };
@@ -562,10 +562,10 @@ std::vector<Weakening> weakenings(const Settings& before, const Settings& after)
     return Comparison(before, after).run();
 }
 
-std::vector<std::string> guardrails_of(const std::vector<Weakening>& found) {
+std::vector<std::string> safety_checks_of(const std::vector<Weakening>& found) {
     std::set<std::string> words;
     for (const Weakening& one : found)
-        words.emplace(one.guardrail);
+        words.emplace(one.safety_check);
     return {words.begin(), words.end()};
 }
 

@@ -29,13 +29,13 @@ inline constexpr std::string_view kRanges = "ranges";    // a key gets another s
 
 // Returns whether losing this guardrail also requires `--now`, which skips the canary phase. During that
 // phase the old and the new config version run side by side, and they would disagree about keys.
-constexpr bool needs_now(std::string_view guardrail) {
-    return guardrail != kCallers;
+constexpr bool needs_now(std::string_view safety_check) {
+    return safety_check != kCallers;
 }
 
 // One guardrail that one old route loses. Both views point at constants.
 struct Weakening {
-    std::string_view guardrail;
+    std::string_view safety_check;
     std::size_t before = 0;  // index of the old route
 
     // Holds the index of the new route that causes the loss. Empty if no new route gets the requests, or if
@@ -51,7 +51,7 @@ struct Weakening {
 std::vector<Weakening> weakenings(const Settings& before, const Settings& after);
 
 // Returns the guardrails that occur in `found`, sorted and each once.
-std::vector<std::string> guardrails_of(const std::vector<Weakening>& found);
+std::vector<std::string> safety_checks_of(const std::vector<Weakening>& found);
 
 // Returns the cluster's endpoints, or the name that it discovers, in a canonical form for comparisons. Each
 // known name of `node` becomes 127.0.0.1. No name is resolved, so two DNS names of another machine count as
