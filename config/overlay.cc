@@ -84,7 +84,7 @@ CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
 // Returns whether a route of the config version may reach a guarded endpoint. `own_routes` are the routes by
 // which the local config file reaches that endpoint. The file may let some requests bypass the guard, such as
 // health checks. A version may let only those same requests bypass it.
-bool is_allowed_by_own_file(const RouteSettings& route, const CoveringRoutes& covering,
+bool is_allowed_by_local_config(const RouteSettings& route, const CoveringRoutes& covering,
                             const std::set<const RouteSettings*>& own_routes) {
     // Stays true as long as, for every guarded route seen so far, the version has a route before `route` that
     // takes its requests.
@@ -117,7 +117,7 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
         });
         if (guard == own_routes.end()) continue;
         for (const RouteSettings* const route : reached[endpoint]) {
-            if (is_allowed_by_own_file(*route, covering, own_routes)) continue;
+            if (is_allowed_by_local_config(*route, covering, own_routes)) continue;
             const std::string key = indexed("route", static_cast<std::size_t>(route - version.routes.data()));
             diagnostics.error(key, "reaches " + endpoint +
                                        " without leader_guard = " + in_quotes((*guard)->leader_guard) +

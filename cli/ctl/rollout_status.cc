@@ -7,7 +7,7 @@
 #include "base/printable.h"
 #include "control/client/transact.h"
 #include "control/rollout/command.h"
-#include "control/rollout/own_files.h"
+#include "control/rollout/local_configs.h"
 #include "control/rollout/signatures.h"
 
 namespace outrider::cli {
@@ -38,9 +38,9 @@ std::string why_it_serves(const rollout::Keys& keys, const rollout::View& view,
 void print_status(CtlRun& run, const rollout::Keys& keys, const rollout::View& view) {
     const std::string& service = keys.service;
     const rollout::VersionId& current = view.current->id;
-    const bool own_files = current.number == 0 || current.sha256 == rollout::sha256_of("");
+    const bool local_configs = current.number == 0 || current.sha256 == rollout::sha256_of("");
     std::string head = fmt::format("{}: version {} is current{}\n", service, current.number,
-                                   own_files ? " (each sidecar's local config file)" : "");
+                                   local_configs ? " (each sidecar's local config file)" : "");
     if (view.current_damaged()) head = fmt::format("{}: {}\n", service, rollout::kCurrentDamaged);
     proxy::Json json{{"service", service}, {"current", current.number}, {"sidecars", proxy::Json::array()}};
     if (view.next && view.next->id.number == 0) {
@@ -72,8 +72,8 @@ void print_status(CtlRun& run, const rollout::Keys& keys, const rollout::View& v
                                     {"serves", sidecar.report->serves},
                                     {"no_version", sidecar.report->no_version},
                                     {"why", why},
-                                    {"local_config_weaker", sidecar.report->own_file.weaker},
-                                    {"local_config_stricter", sidecar.report->own_file.stricter}});
+                                    {"local_config_weaker", sidecar.report->local_config.weaker},
+                                    {"local_config_stricter", sidecar.report->local_config.stricter}});
     }
 
     std::string warnings;
@@ -81,7 +81,7 @@ void print_status(CtlRun& run, const rollout::Keys& keys, const rollout::View& v
     json["left_behind"] = behind;
     if (!behind.empty())
         warnings = "warning " + printable(rollout::left_behind_line(behind, current.number)) + "\n";
-    for (const std::string& line : rollout::own_file_warnings(view))
+    for (const std::string& line : rollout::local_config_warnings(view))
         warnings += "warning " + printable(line) + "\n";
     run.print(run.json() ? json_line(json)
                          : head + (table.empty() ? "no sidecar is registered\n" : table.text()) + warnings);

@@ -68,7 +68,7 @@ void add_control_variables(const Workload& workload, const InjectPlan& plan, Jso
 
     // `outrider ctl` reads these two. A user-supplied config file may give the service another name.
     set_value("OUTRIDER_ENDPOINTS", fmt::to_string(fmt::join(control_nodes(plan), ",")));
-    if (!plan.own_file) set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
+    if (!plan.custom_config) set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
 }
 
 // The volume keeps the current version while a crashed sidecar restarts. It is in memory, because the cluster

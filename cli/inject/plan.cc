@@ -47,7 +47,7 @@ std::string service_name(const Workload& workload, const InjectPlan& plan) {
     if (names.size() == 1) return *names.begin();
     std::string earlier =
         text_of(at(named(at(workload.earlier_sidecar(), "env"), kServiceVariable), "value"));
-    if (!earlier.empty() || plan.keys_secret.empty() || plan.own_file || !plan.upstream) return earlier;
+    if (!earlier.empty() || plan.keys_secret.empty() || plan.custom_config || !plan.upstream) return earlier;
     throw InjectRefusal{
         fmt::format("shared idempotency keys must belong to one Service, but the input has {} for this "
                     "workload; choose one with --service NAME or the pod annotation {}",
@@ -112,11 +112,11 @@ InjectPlan earlier_options(const Workload& workload) {
         if (workload.annotation(kStandbyAnnotation) == choice.word) plan.standby = choice.value;
     }
     if (!volume.is_null() && !volume.contains("downwardAPI")) {
-        plan.own_file = true;
+        plan.custom_config = true;
         plan.config_map = text_of(at(volume, "configMap", "name"));
     } else if (const std::string file = workload.annotation(kFileAnnotation);
                !file.empty() && !is_unedited(file)) {
-        plan.own_file = true;
+        plan.custom_config = true;
         plan.file = file;
     }
     return plan;
@@ -131,7 +131,7 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
     plan.no_keys = choice == "none" || options.keys_secret == "none" || options.no_keys;
     if (choice == "none") {
         // A user-supplied config file may still need the variable.
-        if (plan.own_file || plan.keys_secret.empty()) return;
+        if (plan.custom_config || plan.keys_secret.empty()) return;
         workload.warn("its key store is removed, so a request that is sent twice will be executed twice");
         plan.keys_secret.clear();
         return;
@@ -202,11 +202,11 @@ void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
 }
 
 std::string changes_for(const Workload& workload, const InjectOptions& options, const InjectPlan& plan) {
-    if (plan.own_file && options.changes)
+    if (plan.custom_config && options.changes)
         throw InjectRefusal{
             "--config-file cannot be merged into a custom config file; run inject on your original "
             "manifests"};
-    if (plan.own_file) return {};
+    if (plan.custom_config) return {};
     if (options.changes) return *options.changes;
     const Result<std::string> earlier =
         canonical_changes(workload.annotation(kChangesAnnotation), kChangesAnnotation);
@@ -230,14 +230,14 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
     if (plan.standby) plan.lease = lease_name(workload);
     if (!plan.standby && !options.lease.empty()) throw InjectRefusal{"--lease requires --leader or --exec"};
     plan.lease_time = options.lease.empty() ? workload.annotation(kLeaseTimeAnnotation) : options.lease;
-    if (!options.lease.empty() && (plan.own_file || !options.config.empty()))
+    if (!options.lease.empty() && (plan.custom_config || !options.config.empty()))
         throw InjectRefusal{
             "--lease cannot change a custom config file; set `lease` in its [leadership] table"};
 
     choose_keys(workload, options, plan);
     choose_exactly_once(workload, options, plan);
     if (!options.config.empty()) {
-        plan.own_file = true;
+        plan.custom_config = true;
         plan.config_map = options.config;
         plan.file.clear();
     }
@@ -258,7 +258,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
 }
 
 std::string file_title(const InjectPlan& plan) {
-    if (!plan.own_file) return "--config-file";
+    if (!plan.custom_config) return "--config-file";
     if (!plan.config_map.empty()) return "sidecar.toml in ConfigMap " + plan.config_map;
     return plan.file.empty() ? "sidecar.toml in the volume outrider"
                              : fmt::format("the edited annotation {}", kFileAnnotation);
@@ -314,7 +314,7 @@ void refuse_collisions(const Workload& workload, const InjectPlan& plan) {
 
 // Takes the ports from the user-supplied config file. An error explains why the file's contents are not
 // known.
-Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
+Result<void> follow_custom_config(const Workload& workload, InjectPlan& plan) {
     if (plan.file.empty()) return Error{"is not in the input"};
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
     const auto application = loaded ? inbound_path(*loaded, plan.port).application : std::nullopt;
@@ -384,8 +384,8 @@ bool fulfils_options(const InjectPlan& plan) {
            (!plan.inbound || contains(settings.routes, plan.lease, &config::RouteSettings::leader_guard));
 }
 
-void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool options_changed) {
-    const Result<void> known = follow_own_file(workload, plan);
+void plan_with_custom_config(const Workload& workload, InjectPlan& plan, bool options_changed) {
+    const Result<void> known = follow_custom_config(workload, plan);
     const bool has_options = plan.standby || !plan.keys_secret.empty() || !plan.control.empty();
     const bool is_unfit = known ? !fulfils_options(plan) : options_changed && !plan.file.empty();
     if (has_options && is_unfit) {
@@ -572,15 +572,15 @@ InjectPlan plan_injection(const Workload& workload, const InjectOptions& options
     plan.containers = containers_with_probes(workload);
     plan.upstream = find_upstream(workload, plan);
     choose_sidecar_ports(workload, plan);
-    if (plan.own_file) plan_with_own_file(workload, plan, options_changed);
+    if (plan.custom_config) plan_with_custom_config(workload, plan, options_changed);
 
     plan.application = find_application(workload, plan);
-    if (!plan.own_file) refuse_tls(workload, plan);
+    if (!plan.custom_config) refuse_tls(workload, plan);
     plan.port_name = sidecar_port_name(workload, plan, options.is_new);
     if (plan.service.empty()) plan.service = service_name(workload, plan);
     if (plan.standby == config::Standby::kHot) plan.scrape_paths = find_scrape_paths(workload, plan);
     if (plan.cold()) plan_wrapper(workload, plan);
-    if (!plan.own_file) {
+    if (!plan.custom_config) {
         plan_with_written_file(workload, plan);
         refuse_old_image(workload, plan);
     }

@@ -65,7 +65,7 @@ struct InjectPlan {
     std::string lease_time;  // empty: the default
 
     // Unless the user supplies a config file, inject writes `file` into the pod's annotation.
-    bool own_file = false;
+    bool custom_config = false;
     // Holds the TOML of --config-file, which is merged into a file that inject writes.
     std::string changes;
     InputFile changes_source;  // for messages

@@ -107,7 +107,7 @@ void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Jso
     if (plan.upstream && workload.annotation(kUpstreamAnnotation).empty())
         set("UPSTREAM", config::to_string(*plan.upstream));
     // A user-supplied config file may change, or be outside the input, so the sidecar checks its guard.
-    if (plan.standby && plan.own_file) set("OUTRIDER_GUARD", plan.lease);
+    if (plan.standby && plan.custom_config) set("OUTRIDER_GUARD", plan.lease);
 }
 
 // The environment variable provides the store's address at startup. The mounted file provides the password,
@@ -184,7 +184,7 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
     } else if (!workload.annotation(kChangesAnnotation).empty()) {
         pod_template["metadata"]["annotations"].erase(kChangesAnnotation);
     }
-    if (!plan.own_file) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
+    if (!plan.custom_config) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
     if (plan.config_map.empty() || at(pod_template, "metadata", "annotations", kFileAnnotation).is_null())
         return;
     pod_template["metadata"]["annotations"].erase(kFileAnnotation);

@@ -239,7 +239,7 @@ std::optional<config::HostPort> earlier_upstream(const Workload& workload, const
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), "UPSTREAM");
     if (const auto address = config::parse_endpoint(text_of(at(variable, "value")))) return *address;
     // Without the annotation, the config files from earlier versions use this default address.
-    if (plan.own_file && !variable.is_null()) return config::HostPort{"127.0.0.1", kFallbackPort};
+    if (plan.custom_config && !variable.is_null()) return config::HostPort{"127.0.0.1", kFallbackPort};
     return std::nullopt;
 }
 
@@ -355,7 +355,7 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     // the choice is based on.
     if (const auto earlier = earlier_upstream(workload, plan)) {
         const bool declared = contains(declared_ports(plan.containers), earlier->port, &DeclaredPort::number);
-        const bool from_file = plan.own_file && *earlier != on_loopback(earlier->port);
+        const bool from_file = plan.custom_config && *earlier != on_loopback(earlier->port);
         const auto is_declared = [](const PortEvidence& port) { return port.container.has_value(); };
         if (declared || std::ranges::none_of(candidates, is_declared) || from_file) return earlier;
     }
@@ -368,13 +368,13 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     }
     if (!candidates.empty()) return on_loopback(candidates.front().number);
 
-    if (plan.cold() && !plan.own_file && std::ranges::none_of(service_ports(workload), leads_to_sidecar)) {
+    if (plan.cold() && !plan.custom_config && std::ranges::none_of(service_ports(workload), leads_to_sidecar)) {
         workload.warn(
             "no container declares a port, so the sidecar will not accept requests; if the program has a "
             "port, add it to the container's `ports`");
         return std::nullopt;
     }
-    if (!workload.is_job() && !plan.own_file) {
+    if (!workload.is_job() && !plan.custom_config) {
         workload.warn(
             fmt::format("no container declares a port, so the pod becomes ready only if your service listens "
                         "on {}; add the port to the container's `ports`, or {}. If the pod serves no "
@@ -415,7 +415,7 @@ std::set<std::uint16_t> ports_in_use(const Workload& workload, const InjectPlan&
             used.insert(as_port(at(network_action(at(container, key)), "port")));
     }
     // A user-supplied config file may listen on a port that only a Service mentions.
-    if (!plan.own_file) {
+    if (!plan.custom_config) {
         for (const Json* port : service_ports(workload))
             used.insert(as_port(target_of(*port)));
     }

@@ -28,10 +28,10 @@ std::string several_pods(const Workload& workload) {
 }
 
 void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
-    if (plan.inbound && !plan.own_file && !plan.no_keys && plan.opt_outs.keys.empty() &&
+    if (plan.inbound && !plan.custom_config && !plan.no_keys && plan.opt_outs.keys.empty() &&
         plan.settings->stores.empty())
         workload.note("idempotency keys are off: a request that is sent twice is executed twice");
-    const bool shares_keys = !plan.keys_secret.empty() && !plan.own_file && plan.inbound;
+    const bool shares_keys = !plan.keys_secret.empty() && !plan.custom_config && plan.inbound;
     if (shares_keys && !plan.changes.empty() && !plan.settings->node.service.ends_with("." + plan.service)) {
         workload.warn(
             "idempotency keys are namespaced by node.service in --config-file; it must be the same in all "
@@ -40,7 +40,7 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
         workload.note("idempotency keys belong to the pod's namespace and the Service " + plan.service +
                       "; if you rename that Service, do so before you run inject");
     }
-    if (plan.exactly_once.all && !plan.own_file) {
+    if (plan.exactly_once.all && !plan.custom_config) {
         workload.warn(fmt::format("{}: --exactly-once /pay, or the pod annotation `{}: /pay`",
                                   config::kExactlyOnceAllWarning, kExactlyOnceAnnotation));
     }
@@ -213,12 +213,12 @@ void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
     warn_about_lost_keys(workload, plan);
     if (!plan.changes.empty()) warn_about_changes(workload, plan);
     if (plan.standby) warn_about_lease(workload, plan);
-    if (plan.own_file && plan.inbound && plan.file.find("pass_forwarded") == std::string::npos)
+    if (plan.custom_config && plan.inbound && plan.file.find("pass_forwarded") == std::string::npos)
         workload.warn(
             "behind an Ingress or another proxy, the listener in your config file needs that proxy's "
             "networks in pass_forwarded");
     for (const std::string& path : plan.scrape_paths) {
-        if (!plan.own_file || plan.file.find(path) != std::string::npos) continue;
+        if (!plan.custom_config || plan.file.find(path) != std::string::npos) continue;
         workload.warn(
             fmt::format("a scrape returns the leader's metrics unless the first route in your config file "
                         "has no leader_guard and has match = {{ path = \"{}\", methods = [\"GET\"] }}",

@@ -139,7 +139,7 @@ Json containers_with_probes(const Workload& workload) {
 }
 
 bool wrapper_checks_readiness(const InjectPlan& plan) {
-    return plan.cold() && (plan.own_file || plan.application_port() == 0 ||
+    return plan.cold() && (plan.custom_config || plan.application_port() == 0 ||
                            network_action(at(plan.container(), "readinessProbe")).is_null());
 }
 

@@ -135,10 +135,10 @@ void add_table(Screen& out, std::string_view alignments, const std::vector<Table
 
 std::string version_served(const Overview& rollout) {
     const std::uint64_t serves = number_at(rollout, "serves");
-    const bool own_file = rollout.value("local_config", /*default_value=*/false);
-    std::string out = fmt::format("version {}{}", serves, own_file ? ": local config file" : "");
+    const bool local_config = rollout.value("local_config", /*default_value=*/false);
+    std::string out = fmt::format("version {}{}", serves, local_config ? ": local config file" : "");
     if (serves == 0 || rollout.value("suspended", /*default_value=*/false))
-        out = own_file ? "its local config file" : "no config version";
+        out = local_config ? "its local config file" : "no config version";
     if (rollout.value("canary", /*default_value=*/false)) return out + " as a canary";
     if (const std::uint64_t current = rollout.value("current", serves); current != serves)
         return fmt::format("{}, but version {} is current", out, current);

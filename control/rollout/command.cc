@@ -8,7 +8,7 @@
 
 #include "base/ed25519.h"
 #include "control/rollout/canary_analysis.h"
-#include "control/rollout/own_files.h"
+#include "control/rollout/local_configs.h"
 #include "control/rollout/signatures.h"
 
 namespace outrider::rollout {
@@ -147,7 +147,7 @@ void Command::say(std::string step, std::string text, bool timed) {
 }
 
 void Command::finish(Outcome outcome, std::string step, std::string text) {
-    for (std::string& warning : own_file_warnings(view_))
+    for (std::string& warning : local_config_warnings(view_))
         say("warning", std::move(warning));
     say(std::move(step), std::move(text));
     outcome_ = outcome;
@@ -230,7 +230,7 @@ std::vector<store::Op> Command::commit_writes() const {
     const Current current{.id = next_.id,
                           .previous = repeated ? before.previous : before.id.number,
                           .signature = signature,
-                          .own_files = own_files_of(view_)};
+                          .local_configs = local_configs_of(view_)};
     return {put(plan_.keys.current(), encode(current)), drop(plan_.keys.next()),
             record(next_.id, kInUse, signature)};
 }

@@ -70,7 +70,7 @@ Current as_current(const Json& in) {
     const Current out{.id = as_id(in, "version"),
                       .previous = as_number(json::at(in, "previous")),
                       .signature = as_text(json::at(in, "signature")),
-                      .own_files = as_lines(json::at(in, "own_files"), kOwnFilesMax)};
+                      .local_configs = as_lines(json::at(in, "own_files"), kLocalConfigsMax)};
     return out.id.number == 0 ? Current{} : out;
 }
 
@@ -300,8 +300,8 @@ std::string encode(const Report& value) {
     if (value.draining) out["draining"] = true;
     if (value.no_version) out["no_version"] = true;
     add_health(out, value.health);
-    if (!value.own_file.weaker.empty()) out["own_file_weaker"] = value.own_file.weaker;
-    if (!value.own_file.stricter.empty()) out["own_file_stricter"] = value.own_file.stricter;
+    if (!value.local_config.weaker.empty()) out["own_file_weaker"] = value.local_config.weaker;
+    if (!value.local_config.stricter.empty()) out["own_file_stricter"] = value.local_config.stricter;
     if (value.counts.version != 0) out["trial"] = json_of(value.counts);
     if (value.requests_per_minute != 0) out["requests_per_minute"] = value.requests_per_minute;
     if (!value.public_keys.empty()) out["public_keys"] = value.public_keys;
@@ -329,7 +329,7 @@ void decode(std::string_view text, Report& out) {
     out.draining = json::flag_of(json::at(in, "draining")).value_or(false);
     out.no_version = json::flag_of(json::at(in, "no_version")).value_or(false);
     out.health = as_health(in);
-    out.own_file = {as_lines(json::at(in, "own_file_weaker"), kLinesMax),
+    out.local_config = {as_lines(json::at(in, "own_file_weaker"), kLinesMax),
                     as_lines(json::at(in, "own_file_stricter"), kLinesMax)};
     out.counts = as_counts(json::at(in, "trial"));
     out.requests_per_minute = as_number(json::at(in, "requests_per_minute"));
@@ -371,7 +371,7 @@ void decode(std::string_view text, Next& out) {
 
 std::string encode(const Current& value) {
     Json out{{"version", value.id.number}, {"sha256", value.id.sha256}, {"previous", value.previous}};
-    if (!value.own_files.empty()) out["own_files"] = value.own_files;
+    if (!value.local_configs.empty()) out["own_files"] = value.local_configs;
     return dump_signed(std::move(out), value.signature);
 }
 

@@ -50,8 +50,8 @@ inline constexpr std::size_t kLeadsMax = 32;
 // Limits Report::unregistered.
 inline constexpr std::size_t kUnregisteredMax = 512;
 
-// These limit Current::own_files, and give the length of a file's digest.
-inline constexpr std::size_t kOwnFilesMax = 256;
+// These limit Current::local_configs, and give the length of a file's digest.
+inline constexpr std::size_t kLocalConfigsMax = 256;
 inline constexpr std::size_t kDigestBytes = 16;
 
 // Limits each decoded number. Up to this bound, a double holds every integer exactly.
@@ -190,14 +190,14 @@ struct Counts {
 
 // Compares a sidecar's local config file with the version that the sidecar serves. Entries are words of
 // `--allow`.
-struct OwnFile {
+struct LocalConfigDifference {
     // Lists the guardrails that the version has, and the file does not have.
     Lines weaker{};
 
     // Lists the guardrails that the file has, and the version does not have.
     Lines stricter{};
 
-    friend bool operator==(const OwnFile&, const OwnFile&) = default;
+    friend bool operator==(const LocalConfigDifference&, const LocalConfigDifference&) = default;
 };
 
 // Each digest identifies routes and clusters as they are written, before variables are expanded. The digest
@@ -235,8 +235,8 @@ struct Current {
     std::uint64_t previous = 0;  // what `undo` restores
     std::string signature{};     // see signatures.h
 
-    // Lists the digests of the sidecars' local config files at the commit (own_files.h). Empty means unknown.
-    Lines own_files{};
+    // Lists the digests of the sidecars' local config files at the commit (local_configs.h). Empty means unknown.
+    Lines local_configs{};
 };
 
 // Maps sidecars that gossip sees alive, but that are not registered, to the version that they serve.
@@ -263,7 +263,7 @@ struct Report {
     bool draining = false;
     Counts counts;
     Health health{};
-    OwnFile own_file{};
+    LocalConfigDifference local_config{};
 
     // The sidecar's rate of requests at the time of the vote.
     std::uint64_t requests_per_minute = 0;

@@ -7,7 +7,7 @@
 #include <fmt/format.h>
 
 #include "base/contains.h"
-#include "control/rollout/own_files.h"
+#include "control/rollout/local_configs.h"
 
 namespace outrider::rollout {
 namespace {
@@ -464,7 +464,7 @@ Report Participant::report() const {
                .draining = draining_,
                .counts = meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
-    out.own_file = own_file_;
+    out.local_config = local_config_;
     out.digests = reported_digests_;
     out.safety_checks = vote_.safety_checks;
     out.changed_groups = vote_.changed_groups;

@@ -174,7 +174,7 @@ class Participant {
     void on_unregistered(Unregistered sidecars) { unregistered_ = std::move(sidecars); }
 
     // Takes the comparison of the local config file with the served version, for the report.
-    void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
+    void on_local_config(LocalConfigDifference differs) { local_config_ = std::move(differs); }
 
     // Takes the present digests. Call this about once a second, and after each Serve.
     void on_digests(Instant now, FileDigests digests);
@@ -186,9 +186,9 @@ class Participant {
     bool started() const { return started_; }
 
     const Version& serving() const { return serving_; }
-    const OwnFile& own_file() const { return own_file_; }
+    const LocalConfigDifference& local_config() const { return local_config_; }
 
-    // Returns whether the local config file has changed without effect (own_files.h).
+    // Returns whether the local config file has changed without effect (local_configs.h).
     bool file_overridden() const;
 
     bool suspended() const { return serving_ == Version::none(); }
@@ -291,7 +291,7 @@ class Participant {
 
     Unregistered unregistered_;
     Meter meter_;
-    OwnFile own_file_;
+    LocalConfigDifference local_config_;
     FileDigests digests_;
     FileDigests reported_digests_;
 

@@ -240,10 +240,10 @@ std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
     if (before == nullptr) return std::nullopt;
     if (before->text.empty() && !plan_.text.empty()) return ask_sidecars();
     if (!plan_.text.empty()) return request_.compare(before->text, plan_.text);
-    return losses_to_own_files(from, before->text);
+    return losses_to_local_configs(from, before->text);
 }
 
-std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std::string& text) const {
+std::vector<Undo::Loss> Undo::losses_to_local_configs(std::uint64_t from, const std::string& text) const {
     Remarks weaker;
     bool compared = false;
     for (const auto& [name, sidecar] : view_.sidecars) {
@@ -253,7 +253,7 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
         compared |= sidecar.report->serves == from;
         for (const SafetyCheckWord& safety_check : kSafetyCheckWords) {
             const std::string word(safety_check.allow);
-            if (listed(sidecar.report->own_file.weaker, word)) weaker[word].push_back(name);
+            if (listed(sidecar.report->local_config.weaker, word)) weaker[word].push_back(name);
         }
     }
 

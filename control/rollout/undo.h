@@ -63,7 +63,7 @@ class Undo final : public Command {
     bool take_text();
     bool signing_key_is_accepted(std::uint64_t from);
     std::optional<std::vector<Loss>> losses(std::uint64_t from);
-    std::vector<Loss> losses_to_own_files(std::uint64_t from, const std::string& text) const;
+    std::vector<Loss> losses_to_local_configs(std::uint64_t from, const std::string& text) const;
     std::optional<std::vector<Loss>> ask_sidecars();
     bool allowed(const std::vector<Loss>& lost);
     void commit();

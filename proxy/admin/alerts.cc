@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
-#include "control/rollout/own_files.h"
+#include "control/rollout/local_configs.h"
 #include "proxy/admin/group_alerts.h"
 #include "proxy/admin/store_alerts.h"
 #include "proxy/gossip/gossip.h"
@@ -278,7 +278,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
     // A canary skips this alert. A config version that adds a guardrail would raise the alert only on the
     // canaries, and would therefore always fail its canary phase.
-    if (const std::string how = rollout::describe(rollouts.participant().own_file());
+    if (const std::string how = rollout::describe(rollouts.participant().local_config());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back({.id = {"local_config_protections_differ"},
                        .what = "The local config file is " + how + " than the config version in use",

@@ -6,7 +6,7 @@
 #include "base/uv/acceptor.h"
 #include "config/text/diagnostics.h"
 #include "control/client/transact.h"
-#include "control/rollout/own_files.h"
+#include "control/rollout/local_configs.h"
 
 namespace outrider::proxy {
 namespace {
@@ -76,12 +76,12 @@ void Rollouts::refresh() {
 void Rollouts::reloaded(const config::Settings& settings) {
     if (settings.control) participant_->trust(settings.control->rollout_keys);
     participant_->on_reloaded();
-    own_file_.reset();
+    local_config_.reset();
     refresh();
 }
 
 void Rollouts::on_timeout(Instant now) {
-    if (!own_file_) inspect_own_file();
+    if (!local_config_) inspect_local_config();
     if (control_.was_denied()) participant_->on_denied();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
@@ -116,15 +116,15 @@ void Rollouts::observe_health(Instant now, bool ready) {
     participant_->on_digests(loop_.now(), hooks_.digests());
     rollout::Health health = hooks_.health();
     for (auto& alert : health.alerts) {
-        alert.id = own_file_->variables.conceal(alert.id);
-        alert.what = own_file_->variables.conceal(alert.what);
+        alert.id = local_config_->variables.conceal(alert.id);
+        alert.what = local_config_->variables.conceal(alert.what);
     }
     participant_->presence().on_health(now, std::move(health));
 }
 
-void Rollouts::inspect_own_file() {
-    own_file_ = hooks_.own_file();
-    participant_->on_own_file(own_file_->differs);
+void Rollouts::inspect_local_config() {
+    local_config_ = hooks_.local_config();
+    participant_->on_local_config(local_config_->differs);
     participant_->on_digests(loop_.now(), hooks_.digests());
 }
 
@@ -225,7 +225,7 @@ void Rollouts::log_changes(const std::string& address) {
 
     const rollout::Report report = participant_->report();
     if (!participant_->canary()) {
-        const std::string difference = rollout::describe(participant_->own_file());
+        const std::string difference = rollout::describe(participant_->local_config());
         if (!difference.empty() && difference != logged_difference_) {
             log_warning(
                 "the local config file is {} than version {}, which stays in effect; see `outrider ctl "
@@ -322,7 +322,7 @@ void Rollouts::end_lookups(Instant now) {
     if (lookups_.empty()) return;
     Discovery::Prepared names = discovery_.prepared();
     for (std::string& warning : names.warnings)
-        warning = own_file_->variables.conceal(warning);
+        warning = local_config_->variables.conceal(warning);
     while (!lookups_.empty() && (names.settled || now >= lookups_.front().until)) {
         Lookup& first = lookups_.front();
         first.warnings.insert(first.warnings.begin(), names.warnings.begin(), names.warnings.end());
@@ -358,7 +358,7 @@ void Rollouts::carry_out(const Participant::Serve& serve) {
     participant_->on_served(loop_.now(), version, std::move(why));
     if (const std::string doubt = participant_->doubt(); !doubt.empty())
         log_warning("the control plane has not responded since startup, so this sidecar {}", doubt);
-    inspect_own_file();
+    inspect_local_config();
 }
 
 // ---- shutdown ----

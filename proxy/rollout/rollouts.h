@@ -42,15 +42,15 @@ class Rollouts final : private Timer {
 
     // Holds the variables of the sidecar's local config file, and says how that file differs from the served
     // version.
-    struct OwnFile {
+    struct LocalConfig {
         config::Variables variables;
-        rollout::OwnFile differs;
+        rollout::LocalConfigDifference differs;
     };
 
     // The server implements these functions. All must be set.
     struct Hooks {
         // Describes the local config file. It is called at the start, and after each reload or switch.
-        std::function<OwnFile()> own_file;
+        std::function<LocalConfig()> local_config;
 
         // Reads the local config file from disk, and returns the current digests.
         std::function<rollout::FileDigests()> digests;
@@ -101,7 +101,7 @@ class Rollouts final : private Timer {
 
     // Returns the local config file's variables, whose values must be concealed in anything that is sent to
     // the control plane. Only the hooks `serve`, `condition` and `health` may call this.
-    const config::Variables& variables() const { return own_file_->variables; }
+    const config::Variables& variables() const { return local_config_->variables; }
 
     const std::string& service() const { return keys_.service; }
 
@@ -131,7 +131,7 @@ class Rollouts final : private Timer {
     void end_lookups(Instant now);
     void observe_health(Instant now, bool ready);
     void keep_seen(Instant now, const Participant::Condition& condition);
-    void inspect_own_file();
+    void inspect_local_config();
     void take_lease();
     void watch();
     void set_failure(const std::string& reason, bool secret_refused);
@@ -159,7 +159,7 @@ class Rollouts final : private Timer {
     bool health_ready_ = false;
 
     // Caches the result of Hooks::own_file. A reload clears it.
-    std::optional<OwnFile> own_file_;
+    std::optional<LocalConfig> local_config_;
 
     std::string failure_;
 

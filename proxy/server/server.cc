@@ -68,7 +68,7 @@ Server::~Server() = default;
 
 std::vector<std::string> Server::start(const std::function<std::unique_ptr<AdminInterface>()>& make_admin) {
     std::signal(SIGPIPE, SIG_IGN);
-    config::LoadResult loaded = load_own_file(own_file_);
+    config::LoadResult loaded = load_local_config(local_config_);
     std::vector<std::string> problems;
     for (auto& d : loaded.diagnostics) {
         if (fixed_text_) d.line = 0;  // there is no config file

@@ -193,7 +193,7 @@ class Server {
     void release_unused_clusters();
 
     // Reads the file into `own`, and returns its settings with the served version laid over them.
-    config::LoadResult load_own_file(config::ParsedFile& own) const;
+    config::LoadResult load_local_config(config::ParsedFile& own) const;
 
     // Runs every check of a configuration, and changes nothing. Reloads, dry runs and rollouts all use it.
     ReloadResult check(const config::LoadResult& loaded) const;
@@ -254,7 +254,7 @@ class Server {
 
     std::string config_path_;
     const std::optional<std::string> fixed_text_;
-    config::ParsedFile own_file_;  // as last accepted
+    config::ParsedFile local_config_;  // as last accepted
     Pod pod_;
     uv::Loop loop_;
     uv::IdentityFiles certificates_{loop_, [this] {

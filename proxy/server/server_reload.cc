@@ -115,7 +115,7 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
         result.messages.emplace_back(
             "a rollout is in progress (validation or canary phase); reload after it ends");
     } else {
-        loaded = load_own_file(own);
+        loaded = load_local_config(own);
     }
 
     std::map<std::string, std::string> losses;
@@ -155,7 +155,7 @@ void Server::record_reload(const ReloadResult& result, config::ParsedFile own) {
     }
 
     rejection_.reset();
-    own_file_ = std::move(own);
+    local_config_ = std::move(own);
     warn_of_unused_sockets();
     if (rollouts_) rollouts_->reloaded(snapshot_->settings);
     (void)set_log_level(snapshot_->settings.log.level);
@@ -173,7 +173,7 @@ std::string Server::file_difference() const {
 
 std::string Server::file_checksum() const {
     Sha256 hash;
-    hash.add(own_file_.text);
+    hash.add(local_config_.text);
     const Sha256::Digest digest = hash.finish();
     return fmt::format("{:02x}{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2], digest[3]);
 }
@@ -213,7 +213,7 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
     if (!loaded.settings) return result;
     if (const auto ok = check_parts(*loaded.settings); !ok) {
         result.messages.push_back(
-            config::Variables(own_file_.document, config::process_environment()).conceal(ok.error().message));
+            config::Variables(local_config_.document, config::process_environment()).conceal(ok.error().message));
         return result;
     }
 

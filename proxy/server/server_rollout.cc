@@ -16,7 +16,7 @@
 namespace outrider::proxy {
 namespace {
 
-config::ParsedFile parse_own_file(std::string_view text, const std::string& path) {
+config::ParsedFile parse_local_config(std::string_view text, const std::string& path) {
     return config::parse_file(text, path, config::process_environment(), config::host_name(), memory_limit());
 }
 
@@ -112,7 +112,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         const auto in_use = rollouts_->participant().committed().text;
         const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.canary_phase};
         config::LoadResult loaded =
-            load_version(own_file_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
+            load_version(local_config_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
         Rollouts::Findings found;
         found.warnings = take_warnings(loaded);
         if (ReloadResult result = check(loaded); result.ok) {
@@ -133,10 +133,10 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         *changed = changed_routes(before->settings, snapshot_->settings, rollouts_->variables());
         return errors;
     };
-    hooks.own_file = [this] {
-        Rollouts::OwnFile out{config::Variables(own_file_.document, config::process_environment()), {}};
+    hooks.local_config = [this] {
+        Rollouts::LocalConfig out{config::Variables(local_config_.document, config::process_environment()), {}};
         if (!rollouts_->participant().serving().text) return out;
-        if (const auto& own = own_file_.loaded.settings) {
+        if (const auto& own = local_config_.loaded.settings) {
             out.differs = {config::safety_checks_of(config::weakenings(snapshot_->settings, *own)),
                            config::safety_checks_of(config::weakenings(*own, snapshot_->settings))};
         }
@@ -144,7 +144,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     };
 
     hooks.digests = [this, reader = DigestReader()]() mutable {
-        return reader.read(own_file_, rollouts_->participant().serving());
+        return reader.read(local_config_, rollouts_->participant().serving());
     };
     hooks.condition = [this, changed, layout = std::shared_ptr<rollout::RouteLayout>(),
                        generation = std::uint64_t{0}]() mutable {
@@ -174,7 +174,7 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
         config::LoadResult same{snapshot_->settings, {}};
         activate(make_snapshot(same));
     } else if (was_suspended || version.text || rollouts_->participant().serving().text) {
-        config::LoadResult loaded = load_version(own_file_, version);
+        config::LoadResult loaded = load_version(local_config_, version);
         take_warnings(loaded);
         if (ReloadResult result = use(loaded); !result.ok) {
             suspended_ = was_suspended;
@@ -194,18 +194,18 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
 // After a rollout, operators usually copy its routes into the local config file. The text then differs
 // although the settings do not, so this function compares the settings.
 bool Server::would_change_settings(const std::string& text) const {
-    if (text == own_file_.text) return false;
+    if (text == local_config_.text) return false;
     if (!rollouts_ || !rollouts_->participant().serving().text) return true;
     if (compared_.text != text || compared_.generation != generation_) {
         const auto loaded =
-            load_version(parse_own_file(text, config_path_), rollouts_->participant().serving());
+            load_version(parse_local_config(text, config_path_), rollouts_->participant().serving());
         compared_ = {
             .text = text, .generation = generation_, .differs = loaded.settings != snapshot_->settings};
     }
     return compared_.differs;
 }
 
-config::LoadResult Server::load_own_file(config::ParsedFile& own) const {
+config::LoadResult Server::load_local_config(config::ParsedFile& own) const {
     using Severity = config::Diagnostic::Severity;
     Result<std::string> read =
         fixed_text_ ? Result<std::string>(*fixed_text_) : config::read_file(config_path_);
@@ -215,7 +215,7 @@ config::LoadResult Server::load_own_file(config::ParsedFile& own) const {
         return {.settings = std::nullopt, .diagnostics = {error}};
     }
 
-    own = parse_own_file(*read, config_path_);
+    own = parse_local_config(*read, config_path_);
     const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};
     config::LoadResult loaded = load_version(own, version);
     if (version.text) {

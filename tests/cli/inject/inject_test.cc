@@ -11,7 +11,7 @@ bool only_added(std::string_view before, std::string_view after) {
     return kept == before.size();
 }
 
-std::string own_file(const std::string& listen, const std::string& upstream, const std::string& rest = "") {
+std::string custom_config(const std::string& listen, const std::string& upstream, const std::string& rest = "") {
     return "[[listener]]\nname = 'in'\nlisten = '" + listen + "'\n[[cluster]]\nname = 'app'\nendpoints = ['" +
            upstream + "']\nhealth = {}\n[[route]]\nname = 'r'\nlistener = 'in'\ncluster = 'app'\n" + rest;
 }
@@ -336,7 +336,7 @@ TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
     EXPECT_FALSE(Output(deployment(kNamedPort, "", "replicas: 1"), memory).says("twice"));
     const std::string log = "idempotency.store = 's'\n[store.s]\nkind = 'log'\npath = '/k'\n";
     EXPECT_TRUE(
-        Output(deployment(kNamedPort, "", "replicas: 2") + config_map(own_file("[::]:81", "[::1]:80", log)),
+        Output(deployment(kNamedPort, "", "replicas: 2") + config_map(custom_config("[::]:81", "[::1]:80", log)),
                {.config = "own"})
             .says("its own key store, named `s`"));
 }
@@ -446,7 +446,7 @@ TEST(InjectConfig, MountsTheConfigMapAndSaysWhatAnUnknownFileMustDo) {
 
 TEST(InjectConfig, AnEndpointAtTheWildcardAddressIsTheApplication) {
     const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
-                         service("{ port: 8080 }") + config_map(own_file("0.0.0.0:7000", "0.0.0.0:8080", "")),
+                         service("{ port: 8080 }") + config_map(custom_config("0.0.0.0:7000", "0.0.0.0:8080", "")),
                      {.config = "own"});
     EXPECT_VALUE(out.sidecar()["ports"], "[{ name: http, containerPort: 7000 }]");
     EXPECT_EQ(out.target(), "http");
@@ -455,7 +455,7 @@ TEST(InjectConfig, AnEndpointAtTheWildcardAddressIsTheApplication) {
 TEST(InjectConfig, TakesBothPortsAndTheDrainFromTheFile) {
     const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
                          service("{ port: 8080 }") +
-                         config_map(own_file("0.0.0.0:7000", "127.0.0.1:8080", "[drain]\ndelay = '20s'\n")),
+                         config_map(custom_config("0.0.0.0:7000", "127.0.0.1:8080", "[drain]\ndelay = '20s'\n")),
                      {.config = "own"});
     EXPECT_VALUE(out.sidecar()["ports"], "[{ name: http, containerPort: 7000 }]");
     EXPECT_EQ(out.variable("OUTRIDER_PORT")["value"], "7000");
@@ -464,7 +464,7 @@ TEST(InjectConfig, TakesBothPortsAndTheDrainFromTheFile) {
 }
 
 TEST(InjectConfig, TheProbesAvoidThePortsOfTheFile) {
-    const Output out(shop() + config_map(own_file("[::]:19902", "${UPSTREAM}")), {.config = "own"});
+    const Output out(shop() + config_map(custom_config("[::]:19902", "${UPSTREAM}")), {.config = "own"});
     EXPECT_EQ(out.variable("OUTRIDER_PROBE_PORT")["value"], "19903");
     EXPECT_EQ(at(out.sidecar(), "readinessProbe", "httpGet", "port"), 19903);
 }
@@ -472,7 +472,7 @@ TEST(InjectConfig, TheProbesAvoidThePortsOfTheFile) {
 TEST(InjectConfig, RefusesAFileThatTakesAPortOfThePod) {
     for (const std::string port : {"8080", "9901"}) {
         const std::string text = deployment("ports: [{ containerPort: " + port + " }]") +
-                                 config_map(own_file("0.0.0.0:8080", "${UPSTREAM}"));
+                                 config_map(custom_config("0.0.0.0:8080", "${UPSTREAM}"));
         EXPECT_NE(refusal(text, {.config = "own"}).find("port " + port + " is used both by the pod"),
                   std::string::npos);
     }
@@ -481,7 +481,7 @@ TEST(InjectConfig, RefusesAFileThatTakesAPortOfThePod) {
 TEST(InjectConfig, OtherOptionsNeedTheirLinesInTheFile) {
     const InjectOptions options{.config = "own", .keys_secret = "keys", .exec = true};
     const auto with = [](const std::string& rest) {
-        return deployment() + config_map(own_file("[::]:${OUTRIDER_PORT}", "${UPSTREAM}", rest));
+        return deployment() + config_map(custom_config("[::]:${OUTRIDER_PORT}", "${UPSTREAM}", rest));
     };
     const std::string tables =
         "[node]\nservice = 'shop'\naddress = '${POD_IP}'\n[leadership.shop]\nbackend = 'kubernetes'\nstandby "

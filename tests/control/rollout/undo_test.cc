@@ -61,7 +61,7 @@ class UndoTest : public testing::Test {
         value.checked = checked;
         value.why = std::move(why);
         value.safety_checks = std::move(safety_checks);
-        value.own_file.weaker = std::move(weaker);
+        value.local_config.weaker = std::move(weaker);
         set(keys_.registry() + name, "{}", kSidecars);
         set(keys_.reports() + name, encode(value), kSidecars);
     }

@@ -10,10 +10,10 @@
 namespace outrider::rollout {
 
 // Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no guardrail differs.
-std::string describe(const OwnFile& file);
+std::string describe(const LocalConfigDifference& file);
 
-// Returns Current::own_files for a commit. With more than kOwnFilesMax different files, the list is empty.
-Lines own_files_of(const View& view);
+// Returns Current::local_configs for a commit. With more than kLocalConfigsMax different files, the list is empty.
+Lines local_configs_of(const View& view);
 
 // Returns whether the deployed file equals neither the current version nor a file that the sidecars
 // had at its commit. The result is false if the commit lists no files, or if the version `serves` is
@@ -26,6 +26,6 @@ inline constexpr std::string_view kOverriddenAdvice =
 
 // Returns one warning for each kind of difference, with the names of the sidecars that have it. Only sidecars
 // that serve the current version count.
-Lines own_file_warnings(const View& view);
+Lines local_config_warnings(const View& view);
 
 }  // namespace outrider::rollout

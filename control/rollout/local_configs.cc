@@ -1,4 +1,4 @@
-#include "control/rollout/own_files.h"
+#include "control/rollout/local_configs.h"
 
 #include <set>
 
@@ -21,36 +21,36 @@ std::string known_safety_checks(const Lines& words) {
 
 }  // namespace
 
-std::string describe(const OwnFile& file) {
+std::string describe(const LocalConfigDifference& file) {
     const std::string weaker = known_safety_checks(file.weaker), stricter = known_safety_checks(file.stricter);
     if (stricter.empty()) return weaker.empty() ? "" : "weaker in " + weaker;
     return (weaker.empty() ? "" : "weaker in " + weaker + " and ") + "stricter in " + stricter;
 }
 
-Lines own_files_of(const View& view) {
+Lines local_configs_of(const View& view) {
     // An undo may commit without any sidecar, and then keeps the old list.
-    if (view.sidecars.empty()) return view.current->own_files;
+    if (view.sidecars.empty()) return view.current->local_configs;
     std::set<std::string> files;
     for (const auto& [name, sidecar] : view.sidecars) {
         files.insert(sidecar.report->digests.loaded);
         files.insert(sidecar.report->digests.deployed);
     }
     files.erase("");
-    return files.size() > kOwnFilesMax ? Lines() : Lines(files.begin(), files.end());
+    return files.size() > kLocalConfigsMax ? Lines() : Lines(files.begin(), files.end());
 }
 
 bool is_overridden(const FileDigests& digests, std::uint64_t serves, const Current& current) {
-    if (serves != current.id.number || current.own_files.empty()) return false;
+    if (serves != current.id.number || current.local_configs.empty()) return false;
     if (digests.version.empty() || digests.deployed.empty()) return false;
-    return digests.deployed != digests.version && !listed(current.own_files, digests.deployed);
+    return digests.deployed != digests.version && !listed(current.local_configs, digests.deployed);
 }
 
-Lines own_file_warnings(const View& view) {
+Lines local_config_warnings(const View& view) {
     Lines overridden;
     std::map<std::string, Lines> names;
     for (const auto& [name, sidecar] : view.sidecars) {
         if (!sidecar.registration || sidecar.report->serves != view.current->id.number) continue;
-        if (const std::string how = describe(sidecar.report->own_file); !how.empty())
+        if (const std::string how = describe(sidecar.report->local_config); !how.empty())
             names[how].push_back(name);
         if (is_overridden(sidecar.report->digests, sidecar.report->serves, view.current.value))
             overridden.push_back(name);
