@@ -73,7 +73,7 @@ int list_leaders(const SidecarCommand& command) {
     return 0;
 }
 
-int transfer_lead(const SidecarCommand& command) {
+int transfer_leadership(const SidecarCommand& command) {
     const std::string query = "?wait&to=" + command.to + (command.force ? "&force" : "");
     const auto response = call_sidecar(command, "POST", "/leader/" + command.group + "/transfer" + query);
     if (!response) return 1;
@@ -192,7 +192,7 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
         // Use a long default timeout. A handover waits for requests in flight, and the sidecar bounds that
         // wait itself.
         if (ctl.count("--timeout") == 0) command->options->timeout = "10m";
-        *command->options->exit_code = transfer_lead(*command);
+        *command->options->exit_code = transfer_leadership(*command);
     });
 }
 

@@ -7,30 +7,30 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr Duration kAsideAfterTransfer = 1s;
+constexpr Duration kIneligibleAfterTransfer = 1s;
 
 }  // namespace
 
 void Candidacy::set_healthy(bool healthy, Instant now, HandOver kind) {
     now_ = now;
     // A leader also processes a repeated unhealthy report, because it may make the handover urgent.
-    if (healthy == healthy_ && (healthy || !lead_)) return;
+    if (healthy == healthy_ && (healthy || !own_term_)) return;
     healthy_ = healthy;
     if (!healthy) {
         step_down(kind);
         return;
     }
-    if (!lead_) schedule_round(0ms, kCampaignJitter);
+    if (!own_term_) schedule_round(0ms, kCampaignJitter);
 }
 
-void Candidacy::set_eligible(bool eligible, Instant now) {
+void Candidacy::set_may_campaign(bool may_campaign, Instant now) {
     now_ = now;
-    if (eligible == eligible_) return;
-    eligible_ = eligible;
+    if (may_campaign == may_campaign_) return;
+    may_campaign_ = may_campaign;
     // Keep the current round if a leader is known. Otherwise two candidates that hear each other's proposals
     // would both abort their rounds.
-    if (lead_ || (!eligible && leader(now))) return;
-    if (!eligible) abort_round();
+    if (own_term_ || (!may_campaign && leader(now))) return;
+    if (!may_campaign) abort_round();
     schedule_round(0ms, kCampaignJitter);
 }
 
@@ -42,14 +42,14 @@ void Candidacy::drain(Instant now) {
 
 bool Candidacy::transfer(Instant now, HandOver kind) {
     now_ = now;
-    if (!lead(now)) return false;
+    if (!own_term(now)) return false;
     transferring_ = true;
     step_down(kind);
     return true;
 }
 
 bool Candidacy::cancel_transfer() {
-    if (!transferring_ || hand_over_ != HandOver::kPlanned || !willing() || !renews_) return false;
+    if (!transferring_ || hand_over_ != HandOver::kPlanned || !wants_to_lead() || !renews_) return false;
     hand_over_.reset();
     transferring_ = false;
     return true;
@@ -57,20 +57,20 @@ bool Candidacy::cancel_transfer() {
 
 void Candidacy::invite(Instant now) {
     now_ = now;
-    if (lead_ || now >= aside_until_) return;
-    aside_until_ = now;
+    if (own_term_ || now >= ineligible_until_) return;
+    ineligible_until_ = now;
     schedule_round(0ms, kCampaignJitter);
 }
 
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
     tokens_.observe(std::min(token, kReportedTokenMax));
-    if (lead_ && token > lead_->token) step_down(HandOver::kUrgent);
+    if (own_term_ && token > own_term_->token) step_down(HandOver::kUrgent);
 }
 
 // A leader begins a handover, and any other member stops its campaign.
 void Candidacy::step_down(HandOver kind) {
-    if (lead_) {
+    if (own_term_) {
         hand_over_ = std::max(hand_over_.value_or(kind), kind);
     } else {
         abort_round();
@@ -80,8 +80,8 @@ void Candidacy::step_down(HandOver kind) {
 void Candidacy::on_quiesced(Instant now) {
     now_ = now;
     if (!hand_over_) return;
-    if (transferring_) aside_until_ = now + kAsideAfterTransfer;
-    end_lead(/*released=*/true);
+    if (transferring_) ineligible_until_ = now + kIneligibleAfterTransfer;
+    end_own_term(/*released=*/true);
 }
 
 void Candidacy::on_stuck(Instant now) {
@@ -92,20 +92,20 @@ void Candidacy::on_stuck(Instant now) {
 }
 
 State Candidacy::state() const {
-    if (lead_) return hand_over_ ? State::kReleasing : State::kLeading;
-    return may_lead() ? State::kFollowing : State::kAside;
+    if (own_term_) return hand_over_ ? State::kReleasing : State::kLeading;
+    return may_lead() ? State::kFollowing : State::kIneligible;
 }
 
-std::optional<Leader> Candidacy::lead(Instant now) const {
-    return lead_ && now < lead_->until ? lead_ : std::nullopt;
+std::optional<Leader> Candidacy::own_term(Instant now) const {
+    return own_term_ && now < own_term_->until ? own_term_ : std::nullopt;
 }
 
-void Candidacy::end_lead(bool released) {
-    lead_.reset();
+void Candidacy::end_own_term(bool released) {
+    own_term_.reset();
     hand_over_.reset();
     transferring_ = false;
     renews_ = true;
-    lead_ended(released);
+    own_term_ended(released);
     schedule_round(0ms, kCampaignJitter);
 }
 

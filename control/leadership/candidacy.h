@@ -11,7 +11,7 @@
 // to make tokens.
 //
 // Invariants, with clocks that differ in speed by at most 5 %:
-//   * at most one process of a group has a lead() whose `until` is in the future
+//   * at most one process of a group has a own_term() whose `until` is in the future
 //   * a process that begins to lead has a higher token than all before it, unless state was lost
 //     (see hybrid_clock.h)
 #pragma once
@@ -29,7 +29,7 @@
 namespace outrider::leadership {
 
 enum class State : std::uint8_t {
-    kAside,      // unhealthy, draining, or just transferred
+    kIneligible,      // unhealthy, draining, or just transferred
     kFollowing,  // could lead, but does not
     kLeading,
     kReleasing,  // in a handover
@@ -77,7 +77,7 @@ class Candidacy {
 
     // Pass false to keep this process from campaigning, because another member should lead. A process starts
     // as eligible. The value affects neither a running term nor state().
-    void set_eligible(bool eligible, Instant now);
+    void set_may_campaign(bool may_campaign, Instant now);
 
     // Begins a planned handover and stops campaigning for good, because the process is stopping.
     void drain(Instant now);
@@ -112,11 +112,11 @@ class Candidacy {
 
     // True if this process is healthy and not draining. It may still be ineligible, or pause
     // after a transfer.
-    bool willing() const { return healthy_ && !draining_; }
+    bool wants_to_lead() const { return healthy_ && !draining_; }
 
     // Returns this process's own term, also in kReleasing. Returns nullopt if the process does not lead, or
     // its lease has expired at `now`.
-    std::optional<Leader> lead(Instant now) const;
+    std::optional<Leader> own_term(Instant now) const;
 
   protected:
     // A campaign begins after a random delay up to this limit, so most elections have only one candidate.
@@ -130,27 +130,27 @@ class Candidacy {
     // Abandons the round in progress, if any.
     virtual void abort_round() = 0;
 
-    // Runs after lead_ is reset. If `released` is true, the lease has not expired yet, so the subclass must
+    // Runs after own_term_ is reset. If `released` is true, the lease has not expired yet, so the subclass must
     // notify the other members.
-    virtual void lead_ended(bool released) = 0;
+    virtual void own_term_ended(bool released) = 0;
 
     // Schedules the next round after a random delay within these bounds. An override may delay it further.
     virtual void schedule_round(Duration delay_min, Duration delay_max);
 
-    bool may_lead() const { return healthy_ && !draining_ && now_ >= aside_until_; }
-    void end_lead(bool released);
+    bool may_lead() const { return healthy_ && !draining_ && now_ >= ineligible_until_; }
+    void end_own_term(bool released);
 
     Random random_;
     Instant now_{};  // of the latest input
     HybridClock tokens_;
-    std::optional<Leader> lead_;  // this process's own term
+    std::optional<Leader> own_term_;  // this process's own term
     // False after on_stuck(): the leader then lets its lease expire.
     bool renews_ = true;
     bool healthy_ = false;
     bool draining_ = false;
-    bool eligible_ = true;
+    bool may_campaign_ = true;
     // After a transfer, this process does not campaign before this time.
-    Instant aside_until_{};
+    Instant ineligible_until_{};
     Instant next_round_at_{};
 
   private:

@@ -92,7 +92,7 @@ void Election::on_time(Instant now, WallTime wall) {
     }
 
     disagreement_.clear();
-    if (lead_ && now >= lead_->until) end_lead(/*released=*/false);
+    if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
     // A round that was outbid is not resent. It only had until this resend time to find a majority among the
@@ -115,7 +115,7 @@ Instant Election::wake_at() const {
     } else if (wants_rounds()) {
         at = next_round_at_;
     }
-    return lead_ ? std::min(at, lead_->until) : at;
+    return own_term_ ? std::min(at, own_term_->until) : at;
 }
 
 Effects Election::take_effects() {
@@ -125,7 +125,7 @@ Effects Election::take_effects() {
 // ---- queries ----
 
 std::optional<Leader> Election::leader(Instant now) const {
-    if (auto own = lead(now)) return own;
+    if (auto own = own_term(now)) return own;
     return now < heard_.until ? std::optional(heard_leader_) : std::nullopt;
 }
 
@@ -183,7 +183,7 @@ void Election::vote(const Message& message) {
 
 // Gives another candidate time to finish its round, which would fail if this member sent a higher ballot.
 void Election::yield() {
-    if (lead_ || yields_until_) return;
+    if (own_term_ || yields_until_) return;
     // The other candidate may need three trips of a tenth of the lease each, and a quarter of the lease to
     // compare clocks. A longer wait would outlast the lease of a leader that dies in a renewal, and
     // delay its successor.
@@ -218,7 +218,7 @@ void Election::note_proposal(const Message& message) {
                      .token = message.token,
                      .since = same_term ? heard_leader_.since : now_,
                      .until = heard_.until};
-    if (!lead_ && !round_) schedule_round(0ms, kCampaignJitter);
+    if (!own_term_ && !round_) schedule_round(0ms, kCampaignJitter);
 }
 
 void Election::on_release(const Message& message) {
@@ -238,7 +238,7 @@ void Election::on_release(const Message& message) {
     released_ = {.process = process_of(message), .ballot = message.ballot, .until = now_};
     end_if_released(vote_);
     const bool leader_released = end_if_released(heard_);
-    if ((leader_released || yielded) && !lead_ && !round_) schedule_round(0ms, kCampaignJitter);
+    if ((leader_released || yielded) && !own_term_ && !round_) schedule_round(0ms, kCampaignJitter);
 }
 
 // Handles a sender with a different member list or lease duration. A process that already votes carries on. A
@@ -276,7 +276,7 @@ void Election::send_request() {
     Message message = make_message(round_->proposed ? Kind::kPropose : Kind::kPrepare, ballot_);
     if (round_->proposed) {
         message.token = round_->token;
-        message.renews = lead_.has_value();
+        message.renews = own_term_.has_value();
         message.host = settings_.host;
         message.port = settings_.port;
     }
@@ -298,7 +298,7 @@ void Election::on_reply(const Message& message, std::uint32_t member) {
     if (message.ballot != ballot_) return;
 
     clocks_.on_reply(member, message.wall, message.asked_at, now_);
-    if (lead_ && clocks_.token_is_behind()) outdated(clocks_.time(now_), now_);
+    if (own_term_ && clocks_.token_is_behind()) outdated(clocks_.time(now_), now_);
     if (!round_) return;
 
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
@@ -320,8 +320,8 @@ void Election::on_reply(const Message& message, std::uint32_t member) {
 // Sends the Propose after a majority has promised, unless a new token must wait for more clocks. A renewal
 // keeps its token.
 void Election::propose_if_ready() {
-    if (lead_) {
-        round_->token = lead_->token;
+    if (own_term_) {
+        round_->token = own_term_->token;
     } else {
         round_->waits_until = clocks_.wait_until(now_);
         if (round_->waits_until) return;
@@ -338,14 +338,14 @@ void Election::propose_if_ready() {
 void Election::win() {
     const Duration trusted_for = settings_.lease - drift(settings_.lease);
     const Instant until = round_->sent + trusted_for;
-    if (!lead_) {
-        lead_ = Leader{.name = settings_.self,
+    if (!own_term_) {
+        own_term_ = Leader{.name = settings_.self,
                        .host = {},
                        .port = settings_.port,
                        .token = round_->token,
                        .since = now_};
     }
-    lead_->until = until;
+    own_term_->until = until;
 
     next_round_at_ = round_->sent + settings_.lease / 3;
     heard_.until = std::min(heard_.until, now_);  // that leader is gone
@@ -356,11 +356,11 @@ void Election::win() {
 void Election::abort_round() {
     if (!round_) return;
     // Some members may have accepted. A Release saves them from waiting for the lease to end.
-    if (round_->proposed && !lead_) broadcast(make_message(Kind::kRelease, ballot_));
+    if (round_->proposed && !own_term_) broadcast(make_message(Kind::kRelease, ballot_));
     const bool outbid = round_->outbid;
     round_.reset();
-    if (lead_ || !outbid) {
-        schedule_round(0ms, lead_ ? 0ms : kCampaignJitter);
+    if (own_term_ || !outbid) {
+        schedule_round(0ms, own_term_ ? 0ms : kCampaignJitter);
         return;
     }
 
@@ -369,7 +369,7 @@ void Election::abort_round() {
     failures_ = std::min(failures_ + 1, kBackoffDoublingsMax);
 }
 
-void Election::lead_ended(bool released) {
+void Election::own_term_ended(bool released) {
     if (released) broadcast(make_message(Kind::kRelease, ballot_));
     round_.reset();
 }
@@ -377,7 +377,7 @@ void Election::lead_ended(bool released) {
 // A process that does not lead first waits for the known lease to end.
 void Election::schedule_round(Duration delay_min, Duration delay_max) {
     const Instant from =
-        lead_ ? now_ : std::max({now_, votes_at_, aside_until_, heard_.until, yields_until_.value_or(now_)});
+        own_term_ ? now_ : std::max({now_, votes_at_, ineligible_until_, heard_.until, yields_until_.value_or(now_)});
     next_round_at_ = from + uniform(delay_min, delay_max, random_);
 }
 

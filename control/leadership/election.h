@@ -111,10 +111,10 @@ class Election final : public Candidacy {
 
     // Says how the members' clocks differed, if this process leads with a token that may be too low
     // (hybrid_clock.h). Returns an empty string otherwise.
-    std::string_view token_doubt() const { return lead_ ? clocks_.doubt() : std::string_view(); }
+    std::string_view token_doubt() const { return own_term_ ? clocks_.doubt() : std::string_view(); }
 
   private:
-    bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_ && eligible_; }
+    bool wants_rounds() const { return own_term_ ? renews_ : healthy_ && !draining_ && may_campaign_; }
 
     // These implement the acceptor.
     void vote(const Message& message);
@@ -130,7 +130,7 @@ class Election final : public Candidacy {
     void propose_if_ready();
     void win();
     void abort_round() override;
-    void lead_ended(bool released) override;
+    void own_term_ended(bool released) override;
     void schedule_round(Duration delay_min, Duration delay_max) override;
 
     Message make_message(Message::Kind kind, Ballot ballot) const;

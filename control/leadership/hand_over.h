@@ -88,12 +88,12 @@ class RequestWait {
         bool has_writes = false;
 
         // True if an abort would leave an idempotency key that no retry can end safely.
-        bool key_at_stake = false;
+        bool abort_leaves_unknown_key = false;
     };
 
     // Protects the writes of an unhealthy leader against a stall that hits all members, such as the fail-over
     // of a shared database. The default gives no protection.
-    struct Patience {
+    struct WriteGrace {
         // The other members notice a common stall up to one interval of the health check later.
         Duration check_interval{};
 
@@ -104,7 +104,7 @@ class RequestWait {
 
     // Returns the `limit` for step(). An unhealthy leader gives up after kUrgentWait without a response to a
     // write and without a key at stake, unless `patience` demands more.
-    Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, Patience patience,
+    Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, WriteGrace write_grace,
                        Instant now) {
         const bool responded = requests.write_responses != write_responses_;
         write_responses_ = requests.write_responses;
@@ -113,12 +113,12 @@ class RequestWait {
         // `nobody_may_lead` extends the wait for writes, but not for reads. New writes are held for as long
         // as the handover lasts, so a single long poll would make them hang instead of failing after `hold`.
         const bool protects_writes =
-            patience.nobody_may_lead && (requests.has_writes || requests.key_at_stake);
+            write_grace.nobody_may_lead && (requests.has_writes || requests.abort_leaves_unknown_key);
         if (protects_writes) abort_at_ = Instant::max();
-        if (!useful_at_ || responded || requests.key_at_stake || protects_writes) useful_at_ = now;
-        const Duration notice_time = requests.has_writes ? patience.check_interval : Duration(0);
-        if (now >= *useful_at_ + std::max(kUrgentWait, notice_time)) return Duration(0);
-        return std::max(limits.request_wait(kind), patience.check_interval);
+        if (!last_reason_to_wait_at_ || responded || requests.abort_leaves_unknown_key || protects_writes) last_reason_to_wait_at_ = now;
+        const Duration notice_time = requests.has_writes ? write_grace.check_interval : Duration(0);
+        if (now >= *last_reason_to_wait_at_ + std::max(kUrgentWait, notice_time)) return Duration(0);
+        return std::max(limits.request_wait(kind), write_grace.check_interval);
     }
 
     // Call it often while requests are in flight. `limit` comes from limit_for(), and counts from `now`. The
@@ -139,7 +139,7 @@ class RequestWait {
     Instant abort_at_ = Instant::max();
     Instant sweep_at_ = Instant::min();
     std::optional<Instant> aborted_at_;
-    std::optional<Instant> useful_at_;  // latest reason to wait
+    std::optional<Instant> last_reason_to_wait_at_;  // latest reason to wait
     std::uint64_t write_responses_ = 0;
 };
 

@@ -21,7 +21,7 @@ KeyElection::KeyElection(Settings settings, std::uint64_t seed, Instant now)
 
 void KeyElection::on_time(Instant now, WallTime) {
     now_ = now;
-    if (lead_ && now >= lead_->until) end_lead(/*released=*/false);
+    if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
     if (step_ != Step::kNone || now < next_round_at_ || !renews_) return;
 
     ++round_;
@@ -31,8 +31,8 @@ void KeyElection::on_time(Instant now, WallTime) {
 
 Instant KeyElection::wake_at() const {
     Instant at = step_ == Step::kNone && renews_ ? next_round_at_ : now_ + settings_.lease;
-    if (aside_until_ > now_) at = std::min(at, aside_until_);  // state() changes then
-    return lead_ ? std::min(at, lead_->until) : at;
+    if (ineligible_until_ > now_) at = std::min(at, ineligible_until_);  // state() changes then
+    return own_term_ ? std::min(at, own_term_->until) : at;
 }
 
 std::vector<Request> KeyElection::take_requests() {
@@ -40,7 +40,7 @@ std::vector<Request> KeyElection::take_requests() {
 }
 
 std::optional<Leader> KeyElection::leader(Instant now) const {
-    if (auto own = lead(now)) return own;
+    if (auto own = own_term(now)) return own;
     return other_leader_;
 }
 
@@ -49,7 +49,7 @@ std::optional<Leader> KeyElection::leader(Instant now) const {
 // Returns whether a response belongs to the round in progress. An expired leadership also ends its round.
 bool KeyElection::expects(std::uint64_t round, Instant now) {
     now_ = now;
-    if (lead_ && now >= lead_->until) end_lead(/*released=*/false);
+    if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
     return round == round_ && step_ != Step::kNone;
 }
 
@@ -88,8 +88,8 @@ void KeyElection::on_leased(std::uint64_t round, bool held, Instant now) {
     if (!expects(round, now)) return;
     if (!held) {
         drop_lease();
-        if (lead_) {
-            end_lead(/*released=*/false);
+        if (own_term_) {
+            end_own_term(/*released=*/false);
         } else {
             end_round(0ms, kCampaignJitter);
         }
@@ -111,19 +111,19 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
     if (keys.leader) tokens_.observe(keys.leader->token);
 
     const bool own = keys.leader && lease_ != 0 && keys.lease == lease_;
-    if (own && (lead_ || may_lead())) {
+    if (own && (own_term_ || may_lead())) {
         win(keys.leader->token);
         return;
     }
-    if (changed_ && !lead_) {
+    if (changed_ && !own_term_) {
         // The watch has reported a change that this read may have missed.
         end_round(0ms, 0ms);
         return;
     }
 
     record_leader(keys.leader, is_own(keys.lease));
-    if (lead_) {
-        end_lead(/*released=*/false);
+    if (own_term_) {
+        end_own_term(/*released=*/false);
         return;
     }
     if (abandoned) {
@@ -135,11 +135,11 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
 }
 
 void KeyElection::campaign_if_vacant(const Keys& keys, WallTime wall) {
-    if (keys.leader || !may_lead() || !eligible_) {
+    if (keys.leader || !may_lead() || !may_campaign_) {
         drop_lease();
         // A change to the keys triggers an earlier round, unless the watch is silent.
-        const bool aside = !keys.leader && aside_until_ > now_;
-        const Duration wait = aside ? aside_until_ - now_ : settings_.poll;
+        const bool ineligible = !keys.leader && ineligible_until_ > now_;
+        const Duration wait = ineligible ? ineligible_until_ - now_ : settings_.poll;
         end_round(wait, wait);
         return;
     }
@@ -201,14 +201,14 @@ void KeyElection::on_taken(std::uint64_t round, bool written, Instant now) {
 
 void KeyElection::win(Token token) {
     const Instant until = lease_sent_at_ + settings_.lease - drift(settings_.lease);
-    if (!lead_) {
-        lead_ = Leader{.name = settings_.self,
+    if (!own_term_) {
+        own_term_ = Leader{.name = settings_.self,
                        .host = settings_.host,
                        .port = settings_.port,
                        .token = token,
                        .since = now_};
     }
-    lead_->until = until;
+    own_term_->until = until;
 
     other_leader_.reset();
     vacant_since_.reset();
@@ -221,7 +221,7 @@ void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
     // The next round finds out whether a kTake took effect. If that round fails too, the lease must end.
     // Otherwise renewals whose responses are lost would keep `leader` for a process that never leads.
-    if (!lead_ && step_ != Step::kTaking) drop_lease();
+    if (!own_term_ && step_ != Step::kTaking) drop_lease();
     back_off();
 }
 
@@ -232,7 +232,7 @@ void KeyElection::back_off() {
 }
 
 void KeyElection::on_refused(std::uint64_t round, Instant now) {
-    if (expects(round, now) && !lead_) drop_lease();
+    if (expects(round, now) && !own_term_) drop_lease();
     on_failed(round, now);
 }
 
@@ -240,14 +240,14 @@ void KeyElection::set_takeover_delay(Duration takeover_delay, Instant now) {
     now_ = now;
     const bool sooner = takeover_delay < takeover_delay_;
     takeover_delay_ = takeover_delay;
-    if (sooner && vacant_since_ && !lead_ && step_ == Step::kNone) next_round_at_ = now;
+    if (sooner && vacant_since_ && !own_term_ && step_ == Step::kNone) next_round_at_ = now;
 }
 
 void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId lease, Instant now) {
     now_ = now;
     // The token is noted now, because the control plane may lose its data before the next read.
     if (leader) tokens_.observe(leader->token);
-    if (lead_) {
+    if (own_term_) {
         // Either the event is stale or someone has deleted the key. Renew immediately to find out which.
         if (!leader || lease != lease_) next_round_at_ = now;
         return;
@@ -298,10 +298,10 @@ bool KeyElection::is_own(LeaseId lease) const {
 
 void KeyElection::abort_round() {
     step_ = Step::kNone;
-    if (!lead_) drop_lease();
+    if (!own_term_) drop_lease();
 }
 
-void KeyElection::lead_ended(bool) {
+void KeyElection::own_term_ended(bool) {
     step_ = Step::kNone;
     drop_lease();
 }

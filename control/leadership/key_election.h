@@ -131,7 +131,7 @@ class KeyElection final : public Candidacy {
     Duration timeout_of(Kind kind) const;
 
     void abort_round() override;
-    void lead_ended(bool released) override;
+    void own_term_ended(bool released) override;
 
     const Settings settings_;
     std::vector<Request> requests_;

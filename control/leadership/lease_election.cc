@@ -25,7 +25,7 @@ LeaseElection::LeaseElection(Settings settings, std::uint64_t seed, Instant now)
 
 void LeaseElection::advance_to(Instant now) {
     now_ = now;
-    if (lead_ && now >= lead_->until) end_lead(/*released=*/false);
+    if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
 }
 
 void LeaseElection::on_time(Instant now, WallTime wall) {
@@ -43,8 +43,8 @@ void LeaseElection::on_time(Instant now, WallTime wall) {
 
 Instant LeaseElection::wake_at() const {
     Instant at = step_ == Step::kNone && renews_ ? next_round_at_ : now_ + settings_.lease;
-    if (aside_until_ > now_) at = std::min(at, aside_until_);  // state() changes then
-    return lead_ ? std::min(at, lead_->until) : at;
+    if (ineligible_until_ > now_) at = std::min(at, ineligible_until_);  // state() changes then
+    return own_term_ ? std::min(at, own_term_->until) : at;
 }
 
 std::optional<LeaseRequest> LeaseElection::take_request() {
@@ -52,18 +52,18 @@ std::optional<LeaseRequest> LeaseElection::take_request() {
 }
 
 std::optional<Leader> LeaseElection::leader(Instant now) const {
-    if (auto own = lead(now)) return own;
+    if (auto own = own_term(now)) return own;
     return other_leader_;
 }
 
 void LeaseElection::seek_successor(Wanted wanted, Instant now) {
     if (wanted == wanted_) return;
     wanted_ = wanted;
-    if (lead_) next_round_at_ = now;
+    if (own_term_) next_round_at_ = now;
 }
 
 bool LeaseElection::has_successor() const {
-    return wanted_ != Wanted::kNobody && asked_ == wanted_ && lead_ &&
+    return wanted_ != Wanted::kNobody && asked_ == wanted_ && own_term_ &&
            !node_of_holder(record_.successor).empty();
 }
 
@@ -82,13 +82,13 @@ bool LeaseElection::is_free() const {
 LeaseElection::Step LeaseElection::next_step() const {
     if (must_read_) return Step::kRead;
     if (record_.uid.empty()) return Step::kCreate;
-    if (lead_) return Step::kRenew;
-    if ((is_own() || is_free()) && may_lead() && eligible_) return Step::kTake;
+    if (own_term_) return Step::kRenew;
+    if ((is_own() || is_free()) && may_lead() && may_campaign_) return Step::kTake;
     if (is_own()) return Step::kRelease;
     const bool suits = record_.successor == kSuccessorWanted ||
                        (record_.successor == kSuccessorWithStoreWanted && store_works_);
     const bool asked = other_leader_ && !record_.holder.empty() && suits;
-    return asked && willing() && eligible_ ? Step::kVolunteer : Step::kRead;
+    return asked && wants_to_lead() && may_campaign_ ? Step::kVolunteer : Step::kRead;
 }
 
 LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
@@ -118,8 +118,8 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
         out.holder = identity_;
         out.host = settings_.host;
         out.port = settings_.port;
-        out.token = lead_ ? lead_->token : tokens_.next(token_at(wall));
-        asking_ = lead_ ? wanted_ : Wanted::kNobody;
+        out.token = own_term_ ? own_term_->token : tokens_.next(token_at(wall));
+        asking_ = own_term_ ? wanted_ : Wanted::kNobody;
         if (asking_ == Wanted::kAnyMember) out.successor = kSuccessorWanted;
         if (asking_ == Wanted::kMemberWithStore) out.successor = kSuccessorWithStoreWanted;
         if (has_successor()) out.successor = record_.successor;
@@ -165,7 +165,7 @@ void LeaseElection::on_read(const LeaseRecord& record) {
 
     // A leader finds another holder only if a person has edited the Lease, or the leader's clock stood still.
     const bool other_holder = !record.holder.empty() && record.holder != identity_;
-    if (lead_ && (other_holder || record.token > lead_->token)) end_lead(/*released=*/false);
+    if (own_term_ && (other_holder || record.token > own_term_->token)) end_own_term(/*released=*/false);
 }
 
 // Begins or extends this process's term, after a successful write that names it as the holder.
@@ -173,15 +173,15 @@ void LeaseElection::on_claimed(Step step) {
     const Instant until = sent_at_ + settings_.lease - drift(settings_.lease);
     if (record_.holder != identity_ || now_ >= until) return;
 
-    if (!lead_) {
+    if (!own_term_) {
         if (step == Step::kRenew || !may_lead()) return;
-        lead_ = Leader{.name = settings_.self,
+        own_term_ = Leader{.name = settings_.self,
                        .host = settings_.host,
                        .port = settings_.port,
                        .token = record_.token,
                        .since = now_};
     }
-    lead_->until = until;
+    own_term_->until = until;
     renewed_version_ = record_.version;
     asked_ = asking_;
     renew_at_ = sent_at_ + settings_.lease / 3;
@@ -204,7 +204,7 @@ void LeaseElection::on_watch_event(const LeaseRecord& record, Instant now) {
     // Confirm the event with a read first, so that a stale event cannot end this leadership or bring back a
     // former leader.
     const bool old = record.token < recorded_token_ || (record_.released && record.token == recorded_token_);
-    if (lead_ || (old && !record.uid.empty())) {
+    if (own_term_ || (old && !record.uid.empty())) {
         must_read_ = true;
         schedule_round(0ms, kCampaignJitter);
         return;
@@ -255,7 +255,7 @@ void LeaseElection::observe(const LeaseRecord& record) {
 }
 
 void LeaseElection::plan_next_step() {
-    if (lead_) {
+    if (own_term_) {
         // If anything else has written to the Lease, renew immediately to restore the fields that the other
         // members rely on.
         const bool current = record_.version == renewed_version_ && asked_ == wanted_;
@@ -266,7 +266,7 @@ void LeaseElection::plan_next_step() {
         // This read is a fallback. It keeps being postponed as long as the watch reports each renewal.
         next_round_at_ = now_ + settings_.lease / 2;
         if (!expired_) next_round_at_ = std::min(next_round_at_, expires_at_);
-        if (aside_until_ > now_) next_round_at_ = std::min(next_round_at_, aside_until_);
+        if (ineligible_until_ > now_) next_round_at_ = std::min(next_round_at_, ineligible_until_);
     }
 }
 
@@ -274,6 +274,6 @@ void LeaseElection::plan_next_step() {
 
 // Nothing is needed here: next_step() releases a Lease that names this process while it does not lead. A
 // renewal in flight ends first, so the release uses the newest version.
-void LeaseElection::lead_ended(bool) {}
+void LeaseElection::own_term_ended(bool) {}
 
 }  // namespace outrider::leadership

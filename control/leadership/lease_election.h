@@ -115,7 +115,7 @@ class LeaseElection final : public Candidacy {
     bool is_free() const;
 
     void abort_round() override {}
-    void lead_ended(bool released) override;
+    void own_term_ended(bool released) override;
 
     const Settings settings_;
     const std::string identity_;

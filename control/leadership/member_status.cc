@@ -33,7 +33,7 @@ StatusProto::Reach to_proto(const ReachStatus& in) {
     out.mutable_unreachable()->Add(in.unreachable.hashes.begin(), in.unreachable.hashes.end());
     out.mutable_reporters()->Add(in.reporters.hashes.begin(), in.reporters.hashes.end());
     out.mutable_reached()->Add(in.reached.hashes.begin(), in.reached.hashes.end());
-    out.set_aside(in.aside);
+    out.set_ineligible(in.ineligible);
     return out;
 }
 
@@ -45,7 +45,7 @@ ReachStatus from_proto(const StatusProto::Reach& in) {
     out.unreachable.hashes.assign(in.unreachable().begin(), in.unreachable().end());
     out.reporters.hashes.assign(in.reporters().begin(), in.reporters().end());
     out.reached.hashes.assign(in.reached().begin(), in.reached().end());
-    out.aside = in.aside();
+    out.ineligible = in.ineligible();
     return out;
 }
 
@@ -55,14 +55,14 @@ bool in_bounds(const StatusProto::Reach& in) {
            in.leader().size() <= kNameBytesMax && most <= int{MemberSet::kSizeMax};
 }
 
-StatusProto::Standing standing_to_proto(const Standing& in) {
+StatusProto::SuccessionStatus succession_status_to_proto(const SuccessionStatus& in) {
     const auto write = [](const Position& position, StatusProto::Position* to) {
         to->set_token(position.token);
         to->set_number(position.number);
     };
-    StatusProto::Standing out;
+    StatusProto::SuccessionStatus out;
     if (in.position) write(*in.position, out.mutable_position());
-    out.set_willing(in.willing);
+    out.set_wants_to_lead(in.wants_to_lead);
     out.set_paused(in.paused);
     out.set_leader(in.heard.leader);
     write(in.heard.last, out.mutable_last());
@@ -70,10 +70,10 @@ StatusProto::Standing standing_to_proto(const Standing& in) {
     return out;
 }
 
-Standing standing_from_proto(const StatusProto::Standing& in) {
+SuccessionStatus succession_status_from_proto(const StatusProto::SuccessionStatus& in) {
     const auto read = [](const StatusProto::Position& from) { return Position{from.token(), from.number()}; };
     return {.position = in.has_position() ? std::optional(read(in.position())) : std::nullopt,
-            .willing = in.willing(),
+            .wants_to_lead = in.wants_to_lead(),
             .paused = in.paused(),
             .heard = {.leader = in.leader(), .last = read(in.last()), .required = read(in.required())}};
 }
@@ -95,7 +95,7 @@ StatusProto to_proto(const MemberStatus& in) {
     }
 
     out.set_knows_positions(in.knows_positions);
-    if (in.standing) *out.mutable_standing() = standing_to_proto(*in.standing);
+    if (in.succession_status) *out.mutable_succession_status() = succession_status_to_proto(*in.succession_status);
 
     if (in.reach != ReachStatus{}) *out.mutable_reach() = to_proto(in.reach);
     return out;
@@ -116,7 +116,7 @@ MemberStatus from_proto(const StatusProto& in) {
                      static_cast<TransferReply::Stage>(in.reply().stage()), in.reply().refusal()};
 
     out.knows_positions = in.knows_positions();
-    if (in.has_standing()) out.standing = standing_from_proto(in.standing());
+    if (in.has_succession_status()) out.succession_status = succession_status_from_proto(in.succession_status());
 
     out.reach = from_proto(in.reach());
     return out;
@@ -127,9 +127,9 @@ bool in_bounds(const StatusProto& in) {
     if (in.reply().stage() > static_cast<std::uint32_t>(TransferReply::Stage::kRefused)) return false;
     if (in.leads() > kTokenMax || in.reply().refusal().size() > kRefusalBytesMax) return false;
 
-    const StatusProto::Standing& standing = in.standing();
-    if (std::max({standing.position().token(), standing.leader(), standing.last().token(),
-                  standing.required().token()}) > kTokenMax)
+    const StatusProto::SuccessionStatus& succession_status = in.succession_status();
+    if (std::max({succession_status.position().token(), succession_status.leader(), succession_status.last().token(),
+                  succession_status.required().token()}) > kTokenMax)
         return false;
 
     return in_bounds(in.reach());

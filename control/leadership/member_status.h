@@ -57,20 +57,20 @@ struct LeaderPosition {
 
 // Holds what a member says about positions during a change of leader. handover/succession.h explains how they
 // are compared.
-struct Standing {
+struct SuccessionStatus {
     // Holds what the member's service has just reported, and is empty without a response. Position{} means
     // that the service has no write yet.
     std::optional<Position> position{};
 
     // True if this member will campaign soon, so that members with a lower position may wait for it.
-    bool willing = false;
+    bool wants_to_lead = false;
 
     // True if this member is the leader in `heard`, and admits no more writes. The other members respond by
     // publishing their positions.
     bool paused = false;
 
     LeaderPosition heard{};
-    friend bool operator==(const Standing&, const Standing&) = default;
+    friend bool operator==(const SuccessionStatus&, const SuccessionStatus&) = default;
 };
 
 struct MemberStatus {
@@ -92,7 +92,7 @@ struct MemberStatus {
     bool knows_positions = false;
 
     // Has a value only during a change of leader, in a group with positions.
-    std::optional<Standing> standing;
+    std::optional<SuccessionStatus> succession_status;
 
     ReachStatus reach{};
 

@@ -45,7 +45,7 @@ struct ReachStatus {
     MemberSet reached{};
 
     // True while this member takes no partitions, because no member reached it.
-    bool aside = false;
+    bool ineligible = false;
     friend bool operator==(const ReachStatus&, const ReachStatus&) = default;
 };
 

@@ -325,8 +325,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_traffic(Instant now) {
         // version.
         const Counts& counts = reporter.counts;
         const bool had_only_guarded = (counts.all_before - counts.guarded_before).requests < kRequestsMin;
-        const bool may_have_lost_lead = had_only_guarded || !counts.forwarded_groups.empty();
-        if (counts.canary && !counts.served_groups.empty() && may_have_lost_lead) continue;
+        const bool may_have_lost_leadership = had_only_guarded || !counts.forwarded_groups.empty();
+        if (counts.canary && !counts.served_groups.empty() && may_have_lost_leadership) continue;
         Flow& flow = reporter.counts.canary ? tried : elsewhere;
         const Sample window = sample_of(reporter.window, kRedirects);
         flow.requests += reporter.counts.canary ? window.requests : window.requests - window.bad;

@@ -138,7 +138,7 @@ class Admin final : public AdminInterface {
     void list_keys(const AdminRequest& request, const Done& done);
     void show_key(const AdminRequest& request, const Done& done);
     void resolve_key(const AdminRequest& request, const Done& done);
-    void transfer_lead(const AdminRequest& request, const Done& done);
+    void transfer_leadership(const AdminRequest& request, const Done& done);
     void reload(const AdminRequest& request, const Done& done);
 
     Server& server_;

@@ -135,7 +135,7 @@ AdminReply Admin::wrapper_report(const AdminRequest& request) {
     return reply;
 }
 
-void Admin::transfer_lead(const AdminRequest& request, const Done& done) {
+void Admin::transfer_leadership(const AdminRequest& request, const Done& done) {
     const auto group = find_group(server_.leadership(), request);
     if (!group) {
         done(admin_problem(404, group.error().message));

@@ -133,7 +133,7 @@ const std::vector<Admin::Route>& Admin::routes() {
           .parameters = {{"for", kText,
                           "keeps leadership for this long, such as 2s; this counts as a change"}},
           .is_probe = true}},
-        {&Admin::transfer_lead,
+        {&Admin::transfer_leadership,
          kHtml,
          {.method = "POST",
           .path = "/leader/{group}/transfer",

@@ -128,8 +128,8 @@ class LocalHooks final : public CallHooks {
   private:
     bool is_guarded_write() const { return guard_ && response_to_ == Reads::ResponseTo::kWrite; }
 
-    std::optional<Failure> fail_if(bool lead_lost, bool sent) const {
-        if (!lead_lost && !(guard_ && state_.reads.lost_writes())) return {};
+    std::optional<Failure> fail_if(bool leadership_lost, bool sent) const {
+        if (!leadership_lost && !(guard_ && state_.reads.lost_writes())) return {};
         return sent ? Failure::kLeaderLost : Failure::kNotLeading;
     }
 
@@ -323,7 +323,7 @@ void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     request_->branch = Request::Branch::kForward;
     release_inner();
     request_->hooks.reset();
-    if (why.empty()) why = state().hands_over() ? kMemberHandsOver : kMemberAside;
+    if (why.empty()) why = state().hands_over() ? kMemberHandsOver : kMemberIneligible;
     request_->context.response_fields.add(http::kMemberField, why);
     sink().on_failed({Failure::kMisdirected});
 }
@@ -358,13 +358,13 @@ void LeaderLayer::GuardedRequest::on_end(std::span<const http::Field> trailers) 
 void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
     leave_list();
     stop_waiting();
-    const bool lead_lost = failed.failure == Failure::kNotLeading;
+    const bool leadership_lost = failed.failure == Failure::kNotLeading;
     if (unfiltered_ && !response_began_ && is_worth_retrying()) {
         if (min_position_ && is_unreachable(failed.failure)) {
             cancel_local_branch("the service is unreachable, so the leader serves the read");
             return;
         }
-        if (lead_lost && !failed.may_have_executed) {
+        if (leadership_lost && !failed.may_have_executed) {
             if (request_->context.from_member) {
                 refuse_member();
                 return;
@@ -374,7 +374,7 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
                 return;
             }
         }
-        if ((lead_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
+        if ((leadership_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
             if (request_->context.from_member) {
                 refuse_member(kMemberInterrupted);
                 return;
@@ -387,7 +387,7 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
     }
 
     // The last call sent nothing, but an earlier batched call that contained this request was sent.
-    if (lead_lost && failed.may_have_executed && !request_->is_read_only()) {
+    if (leadership_lost && failed.may_have_executed && !request_->is_read_only()) {
         sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
         return;
     }

@@ -236,7 +236,7 @@ class ControlBackend final : public ElectionBackend {
     // Counts a call in `campaigns_`, unless this member leads. Returns the amount to subtract when
     // the call ends.
     unsigned count_campaign() {
-        const unsigned count = election_.lead(uv::read_boot_clock()) ? 0 : 1;
+        const unsigned count = election_.own_term(uv::read_boot_clock()) ? 0 : 1;
         *campaigns_ += count;
         return count;
     }

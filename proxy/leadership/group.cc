@@ -22,7 +22,7 @@ constexpr Duration kWakeupDelayMax = std::chrono::seconds(1);
 
 const char* name_of(leadership::State state) {
     switch (state) {
-        case leadership::State::kAside:
+        case leadership::State::kIneligible:
             return "ineligible";
         case leadership::State::kFollowing:
             return "following";
@@ -173,19 +173,19 @@ bool Leadership::Group::only_votes() const {
                                                                             : partitions->second->statuses());
 }
 
-bool Leadership::Group::willing() const {
-    return candidacy().willing() && backend_->waits_for().empty();
+bool Leadership::Group::wants_to_lead() const {
+    return candidacy().wants_to_lead() && backend_->waits_for().empty();
 }
 
 leadership::MemberStatus Leadership::Group::own_status() const {
     leadership::MemberStatus out;
-    out.may_lead = willing();
+    out.may_lead = wants_to_lead();
     transfers_.describe(out);
     out.reach = reach_;
     out.cold = standby_.has_value();
     out.start_stalls = standby_ && standby_->program().start_stalls();
     out.knows_positions = succession_.decision().knows_positions;
-    out.standing = succession_.decision().standing;
+    out.succession_status = succession_.decision().succession_status;
     return out;
 }
 
@@ -201,23 +201,23 @@ void Leadership::Group::read_statuses(Instant now) {
     // This is skipped for a partition, because the Partitions class handles the loss of a key store itself.
     if (name_ == group_) transfers_.set_store(owner_.store_watches_.at(group_).state());
     advance_transfers(now);
-    candidacy().set_eligible(compare_positions(now).stands && transfers_.stands(), now);
+    candidacy().set_may_campaign(compare_positions(now).may_campaign && transfers_.may_campaign(), now);
 }
 
 const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant now) {
     const std::optional<leadership::Leader> leader = candidacy().leader(now);
     // A member that has just started will vote soon, unless its settings differ from the others'.
     const bool joins = backend_->waits_for().empty() || backend_->problem().empty();
-    const bool withdrawn = transfers_.failed() && !transfers_.stands();
-    const bool refusable = candidacy().hand_over() == HandOver::kPlanned && candidacy().willing();
+    const bool withdrawn = transfers_.failed() && !transfers_.may_campaign();
+    const bool refusable = candidacy().hand_over() == HandOver::kPlanned && candidacy().wants_to_lead();
 
     const SuccessionRunner::Decision& decision =
         succession_.step({.others = backend_->statuses(),
                           .has_statuses = backend_->has_statuses(),
                           .leader = leader ? leader->token : 0,
                           .leader_until = leader ? leader->until : Instant::max(),
-                          .leads = candidacy().lead(now).has_value(),
-                          .willing = candidacy().willing() && joins && !withdrawn,
+                          .leads = candidacy().own_term(now).has_value(),
+                          .wants_to_lead = candidacy().wants_to_lead() && joins && !withdrawn,
                           .forced = transfers_.forced(),
                           .hand_over = candidacy().hand_over(),
                           .quiesced = !gate_.admits() && leader_state_->in_flight() == 0,
@@ -235,7 +235,7 @@ void Leadership::Group::advance_standby(Instant now) {
     // leader while the backend has a problem.
     if (const auto leader = candidacy().leader(now);
         leader && leader->name != self_ && backend_->problem().empty())
-        standby_->program().on_other_lead(now - leader->since);
+        standby_->program().on_other_term(now - leader->since);
 
     limits_.start_timeout = standby_->program().start_timeout();
     limits_.stop_timeout = standby_->program().stop_timeout();
@@ -317,10 +317,10 @@ leadership::Transfers::Input Leadership::Group::transfer_input(Instant now) cons
             .has_statuses = backend_->has_statuses(),
             .has_successor = backend_->has_successor(),
             .delivered = backend_->status_delivered(),
-            .willing = willing(),
+            .wants_to_lead = wants_to_lead(),
             .leader = leader.name,
             .token = leader.token,
-            .leads = candidacy().lead(now).has_value(),
+            .leads = candidacy().own_term(now).has_value(),
             .hands_over = handing_over()};
 }
 
@@ -346,7 +346,7 @@ void Leadership::Group::step_down_for(const std::string& successor) {
     const Instant now = uv::read_boot_clock();
     const bool began = candidacy().transfer(now, HandOver::kUrgent);
     // A partition has no statuses, and the placement chooses its successor.
-    if (began && backend_->has_statuses()) transfers_.name_successor(successor, candidacy().lead(now)->token);
+    if (began && backend_->has_statuses()) transfers_.name_successor(successor, candidacy().own_term(now)->token);
     advance();
 }
 
@@ -354,18 +354,18 @@ void Leadership::Group::step_down_for(const std::string& successor) {
 
 void Leadership::Group::advance_hand_over(Instant now) {
     if (leader_state_->in_flight() != 0) {
-        const bool stuck = gate_.wait_for_requests(*candidacy().hand_over(), limits_, patience(), now);
-        if (stuck && wind_down(now)) candidacy().on_stuck(now);
+        const bool stuck = gate_.wait_for_requests(*candidacy().hand_over(), limits_, write_grace(), now);
+        if (stuck && stop_program_if_due(now)) candidacy().on_stuck(now);
         return;
     }
 
-    // wind_down() must come last. The earlier steps may still reject a transfer, and a program that
-    // wind_down() has stopped cannot resume.
-    if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
+    // stop_program_if_due() must come last. The earlier steps may still reject a transfer, and a program that
+    // stop_program_if_due() has stopped cannot resume.
+    if (compare_positions(now).releases && transfers_.may_release(now) && stop_program_if_due(now))
         candidacy().on_quiesced(now);
 }
 
-leadership::RequestWait::Patience Leadership::Group::patience() const {
+leadership::RequestWait::WriteGrace Leadership::Group::write_grace() const {
     // Writes get no extra time during a drain, which has a deadline, or on a cold standby, whose program must
     // be stopped in order to recover. They get none without statuses either, because this member then cannot
     // know whether another one may lead.
@@ -374,10 +374,10 @@ leadership::RequestWait::Patience Leadership::Group::patience() const {
         std::ranges::any_of(backend_->statuses(), [](const auto& other) { return other.second.may_lead; });
     // A leader that has recovered can be elected again. It then counts as a possible successor, so that one
     // hung request cannot block the group.
-    return {.check_interval = check_interval_, .nobody_may_lead = !other_may_lead && !willing()};
+    return {.check_interval = check_interval_, .nobody_may_lead = !other_may_lead && !wants_to_lead()};
 }
 
-bool Leadership::Group::wind_down(Instant now) {
+bool Leadership::Group::stop_program_if_due(Instant now) {
     if (now < gate_.reserved_until()) return false;
     if (standby_) standby_->program().stop_program();
     return !standby_ || !standby_->program().program_may_run();
@@ -386,7 +386,7 @@ bool Leadership::Group::wind_down(Instant now) {
 // Reporting who leads
 
 std::map<std::string, bool> Leadership::Group::members() const {
-    std::map<std::string, bool> out{{self_, willing() && !transfers_.failed()}};
+    std::map<std::string, bool> out{{self_, wants_to_lead() && !transfers_.failed()}};
     for (const auto& [name, status] : backend_->statuses())
         out[name] = status.may_lead;
     return out;
@@ -419,7 +419,7 @@ Leadership::View Leadership::Group::view() const {
     out.token_doubt = backend_->token_doubt();
     out.vote_error = backend_->vote_error();
     out.state = name_of(candidacy().state());
-    out.leads = candidacy().lead(now).has_value();
+    out.leads = candidacy().own_term(now).has_value();
     out.lease = limits_.lease;
     out.admits = out.leads && gate_.admits();
     out.routed = routed_;

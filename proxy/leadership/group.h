@@ -95,7 +95,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     bool only_votes() const;
 
     // True if this member has joined the election, and its candidacy is willing to lead.
-    bool willing() const;
+    bool wants_to_lead() const;
 
     // Composes what this member tells the others.
     leadership::MemberStatus own_status() const;
@@ -118,11 +118,11 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void refuse_transfer(const std::string& reason, Instant now);
 
     void advance_hand_over(Instant now);
-    leadership::RequestWait::Patience patience() const;
+    leadership::RequestWait::WriteGrace write_grace() const;
 
     // Stops the program once the time granted by reserve() is over. Returns true once no job or program of
     // this term runs.
-    bool wind_down(Instant now);
+    bool stop_program_if_due(Instant now);
 
     void describe_standby(View& out) const;
 

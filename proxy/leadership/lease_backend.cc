@@ -237,7 +237,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     // reported forever.
     void forget_write_failure() {
         const Instant now = uv::read_boot_clock();
-        if (election_.leader(now) && !election_.lead(now)) write_failure_.clear();
+        if (election_.leader(now) && !election_.own_term(now)) write_failure_.clear();
     }
 
     // Watches from `version`, even though it may be too old if the Lease has not changed for a while. Version

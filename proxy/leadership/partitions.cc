@@ -55,7 +55,7 @@ leadership::MemberStatus Partitions::own_status() const {
     leadership::MemberStatus out;
     out.reach = reach_;
     const bool only_votes = reach_.port == 0 && leadership::any_has_route(statuses());
-    out.may_lead = healthy_ && !failed_ && !reach_.aside && !aside_for_store_ && !only_votes;
+    out.may_lead = healthy_ && !failed_ && !reach_.ineligible && !ineligible_for_store_ && !only_votes;
     out.store = stores_.state();
     return out;
 }
@@ -165,10 +165,10 @@ bool Partitions::is_in_placement() const {
 void Partitions::compare_stores() {
     const leadership::StoreState store = stores_.state();
     if (store == leadership::StoreState::kWorking || stores_.empty() || members_.empty())
-        aside_for_store_ = false;
-    if (aside_for_store_ || store != leadership::StoreState::kLost) return;
-    aside_for_store_ = !leadership::member_with_store(statuses()).empty();
-    if (aside_for_store_)
+        ineligible_for_store_ = false;
+    if (ineligible_for_store_ || store != leadership::StoreState::kLost) return;
+    ineligible_for_store_ = !leadership::member_with_store(statuses()).empty();
+    if (ineligible_for_store_)
         log_warning("{}: this sidecar has lost access to its key store, so it is handing over its partitions",
                     settings_.group);
 }
@@ -183,7 +183,7 @@ void Partitions::rebalance() {
 // Begins to hand over one partition that is placed on another member, unless a handover is in progress.
 // Returns false if nothing is left to hand over.
 bool Partitions::hand_over_next() {
-    if (members_.empty() || (!is_in_placement() && !failed_ && !reach_.aside && !aside_for_store_))
+    if (members_.empty() || (!is_in_placement() && !failed_ && !reach_.ineligible && !ineligible_for_store_))
         return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),
                     [](const Candidate* candidate) { return candidate->handing_over(); }))

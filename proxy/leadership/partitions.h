@@ -96,7 +96,7 @@ class Partitions final {
     std::string waits_for_;
     bool healthy_ = false;
     bool failed_ = false;
-    bool aside_for_store_ = false;
+    bool ineligible_for_store_ = false;
     leadership::ReachStatus reach_;
     std::optional<Roster> roster_;      // set once the division matches
     std::vector<std::string> members_;  // sorted names that may lead

@@ -85,7 +85,7 @@ Reachability::Elections ReachWatch::read_elections(Addresses& leaders, Instant n
     for (const Election& election : elections_) {
         const leadership::Candidacy& candidacy = election.backend->candidacy();
         const bool responded = election.state->take_leader_responded();
-        out.leads |= candidacy.lead(now).has_value();
+        out.leads |= candidacy.own_term(now).has_value();
 
         const std::optional<leadership::Leader> leader = candidacy.leader(now);
         if (!leader || leader->name == self_) continue;
@@ -151,7 +151,7 @@ std::optional<ReachWatch::Finding> ReachWatch::describe() {
     }
 
     const std::vector<std::string>& reporters = reachability_.reporters();
-    if (reporters.empty() && !reachability_.status().aside) return {};
+    if (reporters.empty() && !reachability_.status().ineligible) return {};
     std::string who = reporters.empty() ? "the other members" : reporters.front();
     if (reporters.size() > 1) who += fmt::format(" and {} more", reporters.size() - 1);
     return Finding{.group = group_,

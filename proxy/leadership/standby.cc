@@ -7,11 +7,11 @@
 namespace outrider::proxy {
 namespace {
 
-leadership::ColdStandby::Lead lead_held_by(const leadership::Candidacy& candidacy, Instant now) {
-    const std::optional<leadership::Leader> lead = candidacy.lead(now);
-    if (!lead) return {};
-    return {.token = lead->token,
-            .until = lead->until,
+leadership::ColdStandby::OwnTerm own_term_of(const leadership::Candidacy& candidacy, Instant now) {
+    const std::optional<leadership::Leader> own_term = candidacy.own_term(now);
+    if (!own_term) return {};
+    return {.token = own_term->token,
+            .until = own_term->until,
             .releasing = candidacy.state() == leadership::State::kReleasing};
 }
 
@@ -25,7 +25,7 @@ Standby::Standby(std::string group, Duration lease, bool routed, Hooks hooks)
 
 void Standby::advance(const leadership::Candidacy& candidacy, Instant now) {
     using Phase = leadership::ColdStandby::Phase;
-    program_.advance(lead_held_by(candidacy, now), now);
+    program_.advance(own_term_of(candidacy, now), now);
     if (wants_checks_ != program_.wants_checks()) {
         wants_checks_ = program_.wants_checks();
         hooks_.checks_changed();
@@ -38,7 +38,7 @@ void Standby::advance(const leadership::Candidacy& candidacy, Instant now) {
 
     if (program_.phase() == logged_phase_) return;
     logged_phase_ = program_.phase();
-    if (logged_phase_ == Phase::kFailed || logged_phase_ == Phase::kAside ||
+    if (logged_phase_ == Phase::kFailed || logged_phase_ == Phase::kIneligible ||
         logged_phase_ == Phase::kPortTaken) {
         log_warning("{}: {}", group_, program_.describe());
     } else {
@@ -62,7 +62,7 @@ void Standby::probe() {
 
 leadership::WrapperOrder Standby::on_report(const leadership::WrapperReport& report,
                                             const leadership::Candidacy& candidacy, Instant now) {
-    return program_.on_report(report, lead_held_by(candidacy, now), now);
+    return program_.on_report(report, own_term_of(candidacy, now), now);
 }
 
 }  // namespace outrider::proxy

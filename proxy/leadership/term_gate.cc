@@ -11,40 +11,40 @@ void TermGate::update(leadership::Candidacy& candidacy, bool program_serves,
                       const leadership::HandOverLimits& limits, Instant now) {
     step_down_if_outdated(candidacy, now);
 
-    std::optional<leadership::Leader> lead = candidacy.lead(now);
-    if (!term_opened_ && !program_serves) lead.reset();
-    const bool open = lead && candidacy.state() == leadership::State::kLeading;
+    std::optional<leadership::Leader> own_term = candidacy.own_term(now);
+    if (!term_opened_ && !program_serves) own_term.reset();
+    const bool open = own_term && candidacy.state() == leadership::State::kLeading;
     // A term that is handed over before it has opened never admits a request.
-    if (!open && !term_opened_) lead.reset();
-    if (lead) state_.open(lead->token, lead->until);
+    if (!open && !term_opened_) own_term.reset();
+    if (own_term) state_.open(own_term->token, own_term->until);
     publish_hand_over(candidacy.hand_over(), limits.planned_time_max(), now);
 
     if (open && !admits_) {
         state_.admit();
         ++changes_["led"];
-        log_info("{}: this sidecar is the leader, with token {}", state_.group(), lead->token);
+        log_info("{}: this sidecar is the leader, with token {}", state_.group(), own_term->token);
     }
     if (!open && admits_) {
         state_.close();
         abort_requests_(AbortScope::kUnsent);
         request_wait_ = {};
-        ++changes_[lead ? "released" : "lost"];
+        ++changes_[own_term ? "released" : "lost"];
         log_info("{}: this sidecar {}", state_.group(),
-                 lead ? "is handing over leadership" : "has lost leadership: its lease has ended");
+                 own_term ? "is handing over leadership" : "has lost leadership: its lease has ended");
     }
-    if (!lead && term_opened_) abort_requests_(AbortScope::kAdmitted);
+    if (!own_term && term_opened_) abort_requests_(AbortScope::kAdmitted);
 
-    term_opened_ = lead.has_value();
+    term_opened_ = own_term.has_value();
     admits_ = open;
 }
 
 void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant now) {
-    const std::optional<leadership::Leader> lead = candidacy.lead(now);
-    if (!admits_ || !lead || state_.known_token() <= lead->token) return;
+    const std::optional<leadership::Leader> own_term = candidacy.own_term(now);
+    if (!admits_ || !own_term || state_.known_token() <= own_term->token) return;
 
     log_warning(
         "{}: the service has seen token {}, but this sidecar is the leader with token {}: campaigning again",
-        state_.group(), state_.known_token(), lead->token);
+        state_.group(), state_.known_token(), own_term->token);
     candidacy.outdated(state_.known_token(), now);
 }
 
@@ -61,21 +61,21 @@ void TermGate::publish_hand_over(std::optional<leadership::HandOver> hand_over, 
 }
 
 bool TermGate::reserve(const leadership::Candidacy& candidacy, Duration time, Instant now) {
-    const std::optional<leadership::Leader> lead = candidacy.lead(now);
-    if (!admits_ || !lead || lead->until < now + time) return false;
+    const std::optional<leadership::Leader> own_term = candidacy.own_term(now);
+    if (!admits_ || !own_term || own_term->until < now + time) return false;
     reserved_until_ = std::max(reserved_until_, now + time);
     return true;
 }
 
 bool TermGate::wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits,
-                                 leadership::RequestWait::Patience patience, Instant now) {
+                                 leadership::RequestWait::WriteGrace write_grace, Instant now) {
     using Step = leadership::RequestWait::Step;
     require(state_.term() != nullptr, "requests in flight belong to a term");
     const leadership::RequestWait::Requests requests{
         .write_responses = state_.term()->write_responses_while_closed,
         .has_writes = state_.term()->writes != 0,
-        .key_at_stake = state_.term()->keys_at_stake != 0};
-    const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, patience, now));
+        .abort_leaves_unknown_key = state_.term()->keys_at_stake != 0};
+    const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, write_grace, now));
     if (step == Step::kSweep) abort_requests_(AbortScope::kUnsent);
     if (step == Step::kAbort) abort_requests_(AbortScope::kAdmitted);
     return step == Step::kStuck;

@@ -43,7 +43,7 @@ class TermGate {
     // Call it often while a handover has requests in flight. It aborts the requests when their time is over.
     // Returns true if a request has survived the abort, so that the lease must be left to expire.
     bool wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits,
-                           leadership::RequestWait::Patience patience, Instant now);
+                           leadership::RequestWait::WriteGrace write_grace, Instant now);
 
     // Counts how often this member has "led", "released" and "lost".
     const std::map<std::string, std::uint64_t>& changes() const { return changes_; }

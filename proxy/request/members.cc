@@ -65,7 +65,7 @@ Failed refuse_wrong_member(Request& request, Instant now) {
     // Respond with 421, so that they try again.
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
         if (!leader_state->password().empty()) continue;
-        context.response_fields.add(http::kMemberField, kMemberAside);
+        context.response_fields.add(http::kMemberField, kMemberIneligible);
         return {Failure::kMisdirected};
     }
 

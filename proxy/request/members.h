@@ -18,7 +18,7 @@ namespace outrider::proxy {
 inline constexpr std::string_view kMemberRefused = "refused";
 
 // The receiver does not serve as the leader now, or does not know the group's secret yet.
-inline constexpr std::string_view kMemberAside = "aside";
+inline constexpr std::string_view kMemberIneligible = "aside";
 
 // The receiver is in a planned handover of its leadership.
 inline constexpr std::string_view kMemberHandsOver = "handing-over";

@@ -405,24 +405,24 @@ class Candidates {
     bool excused(Token token) const { return token <= excused_ && now_ < excused_until_; }
     void check_gate(std::size_t who) {
         Member& member = members_[who];
-        const auto lead = member.process->lead(local(member));
-        if (!lead || excused(lead->token)) {
+        const auto own_term = member.process->own_term(local(member));
+        if (!own_term || excused(own_term->token)) {
             if (member.open_until > now_) note(who, "closes its gate");
             member.open_until = std::min(member.open_until, now_);
             return;
         }
 
         // Rounding may leave the gate open for one more nanosecond on the member's own clock.
-        if (member.open_until + 1ns < now_ || lead->token != member.token) {
-            note(who, "leads with token %llu", number(lead->token));
+        if (member.open_until + 1ns < now_ || own_term->token != member.token) {
+            note(who, "leads with token %llu", number(own_term->token));
             ++summary_.leaders;
             if (keeps_writes_ && member.applied < newest_) fail(name(who) + " leads without the last write");
-            if (lead->token <= highest_ && !(loses_tokens_ && doubts_token(who)))
-                fail("token " + std::to_string(lead->token) + " came after " + std::to_string(highest_));
-            member.token = lead->token;
+            if (own_term->token <= highest_ && !(loses_tokens_ && doubts_token(who)))
+                fail("token " + std::to_string(own_term->token) + " came after " + std::to_string(highest_));
+            member.token = own_term->token;
             highest_ = std::max(highest_, member.token);
         }
-        member.open_until = global(member, lead->until);
+        member.open_until = global(member, own_term->until);
         for (std::size_t other = 0; other < members_.size(); ++other) {
             const Member& second = members_[other];
             if (other != who && second.open_until > now_ && !excused(second.token))
@@ -553,8 +553,8 @@ class Candidates {
                 continue;
             }
             const bool runs = member.process && member.paused_until <= now_;
-            const auto state = runs ? member.process->state() : leadership::State::kAside;
-            if (state == leadership::State::kAside || state == leadership::State::kReleasing) start(i);
+            const auto state = runs ? member.process->state() : leadership::State::kIneligible;
+            if (state == leadership::State::kIneligible || state == leadership::State::kReleasing) start(i);
             member.process->set_healthy(/*healthy=*/true, local(member));
             if (member.rules) member.rules->transfers.set_failed(false);
             settle(i);

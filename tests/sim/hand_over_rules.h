@@ -43,14 +43,14 @@ struct HandOverRules {
         if (order.term_begins_at) reported.highest = *order.term_begins_at;
         if (order.checks) succession.on_checked(applied, now);
         if (!order.refusal.empty() && process.cancel_transfer()) transfers.refuse(order.refusal, now);
-        process.set_eligible(order.stands && transfers.stands(), now);
+        process.set_may_campaign(order.may_campaign && transfers.may_campaign(), now);
         if (quiesced && order.releases && transfers.may_release(now)) process.on_quiesced(now);
         quiesced = quiesced && process.hand_over();
         wake_at_ = order.checks || process.state() != before ? now : order.wake_at;
 
         leadership::MemberStatus status;
-        status.may_lead = process.willing() && joined;
-        status.standing = order.standing;
+        status.may_lead = process.wants_to_lead() && joined;
+        status.succession_status = order.succession_status;
         transfers.describe(status);
         exchange.set_status(status, now);
         return exchange.take_due(now);
@@ -74,20 +74,20 @@ struct HandOverRules {
         const leadership::Leader leader = process.leader(now).value_or(leadership::Leader{});
         return {.others = exchange.statuses(),
                 .delivered = exchange.delivered(),
-                .willing = process.willing() && joined_,
+                .wants_to_lead = process.wants_to_lead() && joined_,
                 .leader = leader.name,
                 .token = leader.token,
-                .leads = process.lead(now).has_value(),
+                .leads = process.own_term(now).has_value(),
                 .hands_over = process.state() == leadership::State::kReleasing};
     }
     leadership::Succession::Decision compare_positions(const leadership::Candidacy& process, Instant now) {
         const std::optional<leadership::Leader> leader = process.leader(now);
-        const bool refusable = process.hand_over() == leadership::HandOver::kPlanned && process.willing();
+        const bool refusable = process.hand_over() == leadership::HandOver::kPlanned && process.wants_to_lead();
         return succession.step({.others = exchange.statuses(),
                                 .leader = leader ? leader->token : 0,
                                 .leader_until = leader ? leader->until : Instant::max(),
-                                .leads = process.lead(now).has_value(),
-                                .willing = process.willing() && (!transfers.failed() || transfers.stands()),
+                                .leads = process.own_term(now).has_value(),
+                                .wants_to_lead = process.wants_to_lead() && (!transfers.failed() || transfers.may_campaign()),
                                 .forced = transfers.forced(),
                                 .hand_over = process.hand_over(),
                                 .quiesced = quiesced,

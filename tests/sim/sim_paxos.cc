@@ -57,11 +57,11 @@ class Voters final : public Progress<Election> {
         if (injects_faults_ || now_ < silent_until_ || !clocks_agree() ||
             std::ranges::any_of(members_, partial))
             agreed_since_ = now_;
-        const auto lead = members_[who].process->lead(local(members_[who]));
-        if (!lead) return;
+        const auto own_term = members_[who].process->own_term(local(members_[who]));
+        if (!own_term) return;
         if (!doubts_token(who)) {
             if (const auto wrong = clocks_.on_certain(who, now_)) fail(*wrong);
-        } else if (global(members_[who], lead->since) > agreed_since_ + 2 * lease_) {
+        } else if (global(members_[who], own_term->since) > agreed_since_ + 2 * lease_) {
             fail("a leader doubts its token, although the clocks agree");
         } else if (now_ > agreed_since_ + 4 * lease_ + 1s) {
             fail("a doubt has outlasted the clocks' disagreement");

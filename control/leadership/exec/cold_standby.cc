@@ -30,12 +30,12 @@ constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
 
 }  // namespace
 
-void ColdStandby::advance(const Lead& lead, Instant now) {
+void ColdStandby::advance(const OwnTerm& own_term, Instant now) {
     now_ = now;
-    lead_ = now < lead.until ? lead : Lead{};
+    own_term_ = now < own_term.until ? own_term : OwnTerm{};
     if (!program_) return;
 
-    if (program_->token != lead_.token) stop_program();
+    if (program_->token != own_term_.token) stop_program();
     if (now >= gone_at()) {
         fail(kWrapperSilent);
         // fail() does nothing for a program that is already stopping. If that program failed earlier, record
@@ -55,8 +55,8 @@ void ColdStandby::advance(const Lead& lead, Instant now) {
     }
 }
 
-WrapperOrder ColdStandby::on_report(const WrapperReport& report, const Lead& lead, Instant now) {
-    advance(lead, now);
+WrapperOrder ColdStandby::on_report(const WrapperReport& report, const OwnTerm& own_term, Instant now) {
+    advance(own_term, now);
     const bool own = program_ && program_->wrapper == report.wrapper;
     const bool idle = !report.running && !report.leaving;
     update_sighting(idle_, report.wrapper, idle);
@@ -71,11 +71,11 @@ WrapperOrder ColdStandby::on_report(const WrapperReport& report, const Lead& lea
 
     start_timeout_ = report.start_timeout;
     stop_timeout_ = report.stop_timeout;
-    if (!idle || lead_.token == 0 || lead_.releasing || !may_lead() || !port_probed()) return {};
+    if (!idle || own_term_.token == 0 || own_term_.releasing || !may_lead() || !port_probed()) return {};
 
     // The probe is abandoned, because a later response may come from the new program.
     probing_ = false;
-    used_token_ = lead_.token;
+    used_token_ = own_term_.token;
     program_ = Program{.wrapper = report.wrapper, .token = used_token_, .ordered_at = now};
     return on_own_report(report);
 }
@@ -102,15 +102,15 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
         if (!checked_) on_health(/*healthy=*/true, now_);
     }
 
-    if (program.token != lead_.token) return {};
+    if (program.token != own_term_.token) return {};
     // The wrapper has not confirmed the start, so do not extend its lease. Either it confirms that it will
     // never start this program, or its lease runs out.
     if (program.stopping && !has_order)
         return {.action = WrapperOrder::Action::kStop, .token = program.token};
-    program.granted_until = std::max(program.granted_until, lead_.until);
+    program.granted_until = std::max(program.granted_until, own_term_.until);
     return {.action = program.stopping ? WrapperOrder::Action::kStop : WrapperOrder::Action::kRun,
             .token = program.token,
-            .lease_left = lead_.until - now_};
+            .lease_left = own_term_.until - now_};
 }
 
 void ColdStandby::update_sighting(Sighting& sighting, std::uint64_t wrapper, bool seen) const {
@@ -133,11 +133,11 @@ bool ColdStandby::several_wrappers() const {
 
 bool ColdStandby::begin_probe() {
     if (!checked_ || program_) return false;
-    const bool won = lead_.token != 0 && lead_.token != probed_token_;
+    const bool won = own_term_.token != 0 && own_term_.token != probed_token_;
     const bool repeat_is_due = port_taken_ && !probing_ && now_ >= probed_at_ + kProbeAgainAfter;
     if (!won && !repeat_is_due) return false;
 
-    probed_token_ = lead_.token;
+    probed_token_ = own_term_.token;
     probed_at_ = now_;
     probing_ = true;
     return true;
@@ -150,7 +150,7 @@ void ColdStandby::on_probed(bool passed) {
 }
 
 bool ColdStandby::port_probed() const {
-    return !checked_ || (probed_token_ == lead_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
+    return !checked_ || (probed_token_ == own_term_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
 }
 
 void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
@@ -174,7 +174,7 @@ void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
 
 // A leader whose program does not become healthy ends its term after the start timeout. So only a longer term
 // shows that the other member's program works.
-void ColdStandby::on_other_lead(Duration lasted) {
+void ColdStandby::on_other_term(Duration lasted) {
     if (lasted >= std::max(kForgivenAfter, start_timeout_ + stop_timeout_ + lease_)) start_failed_ = false;
 }
 
@@ -194,8 +194,8 @@ void ColdStandby::fail(std::string reason) {
 
 void ColdStandby::end_program() {
     if (program_->failed) {
-        aside_for_ = failures_ == 1 ? kAsideMin : std::min(2 * aside_for_, kAsideMax);
-        aside_until_ = now_ + aside_for_;
+        ineligible_for_ = failures_ == 1 ? kIneligibleMin : std::min(2 * ineligible_for_, kIneligibleMax);
+        ineligible_until_ = now_ + ineligible_for_;
     }
     program_.reset();
 }
@@ -215,14 +215,14 @@ Instant ColdStandby::wake_at() const {
         consider(gone_at());
         consider(program_->ordered_at + start_timeout_);
     }
-    for (const Instant deadline : {idle_.until, stray_.until, aside_until_})
+    for (const Instant deadline : {idle_.until, stray_.until, ineligible_until_})
         consider(deadline);
     return at;
 }
 
 bool ColdStandby::may_lead() const {
-    if (program_) return !program_->failed && program_->token == lead_.token;
-    const bool token_is_used = lead_.token != 0 && lead_.token == used_token_;
+    if (program_) return !program_->failed && program_->token == own_term_.token;
+    const bool token_is_used = own_term_.token != 0 && own_term_.token == used_token_;
     return !token_is_used && phase() == Phase::kStandingBy;
 }
 
@@ -234,7 +234,7 @@ ColdStandby::Phase ColdStandby::phase() const {
     }
     if (now_ < stray_.until) return Phase::kStray;
     if (port_taken_) return Phase::kPortTaken;
-    if (now_ < aside_until_) return Phase::kAside;
+    if (now_ < ineligible_until_) return Phase::kIneligible;
     return now_ < idle_.until ? Phase::kStandingBy : Phase::kNoWrapper;
 }
 
@@ -255,8 +255,8 @@ std::string ColdStandby::describe() const {
             return "the program failed: " + failure_;
         case Phase::kStopping:
             return program_->failed ? "stopping the program, because " + failure_ : "stopping the program";
-        case Phase::kAside:
-            return "backing off for " + to_string(aside_for_) + " after the program failed: " + failure_;
+        case Phase::kIneligible:
+            return "backing off for " + to_string(ineligible_for_) + " after the program failed: " + failure_;
         case Phase::kStray:
             return "waiting for the program of an earlier leadership term to exit";
         case Phase::kPortTaken:
@@ -281,7 +281,7 @@ std::string ColdStandby::problem() const {
         return "the program has not exited after SIGKILL, so no other member can start it";
     if (start_stalls())
         return "the program is running, but failing its health check (" + program_->check_failure + ")";
-    if (!program_ && now_ >= aside_until_ + kFailuresReportedFor) return {};
+    if (!program_ && now_ >= ineligible_until_ + kFailuresReportedFor) return {};
     if (failures_ < kFailuresToReport) return unready_reason();
     return "the program failed " + std::to_string(failures_) + " times in a row; most recently, " + failure_;
 }

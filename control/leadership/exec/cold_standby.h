@@ -31,8 +31,8 @@ class ColdStandby {
 
     // After its program fails, a member backs off before it campaigns. The backoff doubles with each
     // consecutive failure, within these bounds.
-    static constexpr Duration kAsideMin = std::chrono::seconds(1);
-    static constexpr Duration kAsideMax = std::chrono::seconds(30);
+    static constexpr Duration kIneligibleMin = std::chrono::seconds(1);
+    static constexpr Duration kIneligibleMax = std::chrono::seconds(30);
 
     // A program that serves this long resets the count of failures.
     static constexpr Duration kProvenAfter = std::chrono::seconds(30);
@@ -51,7 +51,7 @@ class ColdStandby {
     static constexpr Duration kReportAfter = std::chrono::seconds(5);
 
     // Describes this member's own term.
-    struct Lead {
+    struct OwnTerm {
         Token token = 0;         // 0: none
         Instant until{};         // the end of the lease
         bool releasing = false;  // a handover has begun
@@ -65,7 +65,7 @@ class ColdStandby {
         // The program has failed, and is stopped once its requests have finished.
         kFailed,
         kStopping,  // the wrapper must stop it
-        kAside,     // backing off after a failure
+        kIneligible,     // backing off after a failure
         // A wrapper runs a program that this process has not ordered for the current term.
         kStray,
         // A process without a wrapper passes the program's health check.
@@ -78,10 +78,10 @@ class ColdStandby {
 
     // Call it after each change of leadership, and at wake_at(). The const functions describe the state at
     // the time of the latest input.
-    void advance(const Lead& lead, Instant now);
+    void advance(const OwnTerm& own_term, Instant now);
 
     // Takes a wrapper's report, and returns the response. A wrapper that must run no program gets kStop.
-    WrapperOrder on_report(const WrapperReport& report, const Lead& lead, Instant now);
+    WrapperOrder on_report(const WrapperReport& report, const OwnTerm& own_term, Instant now);
 
     // Returns true if the caller must now send one health check, cancel any earlier one, and then call
     // on_probed(). This probe finds a copy of the program that no wrapper runs. Only the winner of an
@@ -98,7 +98,7 @@ class ColdStandby {
     void on_health(bool healthy, Instant now, std::string reason = {});
 
     // Reports how long the present term of another member has lasted.
-    void on_other_lead(Duration lasted);
+    void on_other_term(Duration lasted);
 
     // Reports that the requests of a handover have finished, so the program may stop.
     void stop_program();
@@ -189,7 +189,7 @@ class ColdStandby {
     const Duration lease_;
     const bool checked_;
     Instant now_{};
-    Lead lead_;
+    OwnTerm own_term_;
     std::optional<Program> program_;
     Token used_token_ = 0;  // of the latest program
 
@@ -205,8 +205,8 @@ class ColdStandby {
     unsigned failures_ = 0;  // in a row
     std::string failure_;
     bool start_failed_ = false;
-    Duration aside_for_{};
-    Instant aside_until_{};
+    Duration ineligible_for_{};
+    Instant ineligible_until_{};
 
     // These describe the latest probe, and the term in which it began.
     Token probed_token_ = 0;

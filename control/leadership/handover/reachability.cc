@@ -46,11 +46,11 @@ Reachability::Effects Reachability::step(const Elections& elections, const Membe
 
     compose_status(elections, others);
     problem_ = find_problem(elections, others, now);
-    if (status_.aside) {
-        status_.aside = !may_return(others, now);
+    if (status_.ineligible) {
+        status_.ineligible = !may_return(others, now);
     } else {
         out.step_down_for = find_successor(others, now);
-        status_.aside = settings_.partitioned && out.step_down_for;
+        status_.ineligible = settings_.partitioned && out.step_down_for;
     }
     return out;
 }
@@ -99,7 +99,7 @@ std::vector<std::string> Reachability::probe_targets(const Elections& elections,
             involved && status.may_lead && !status.reach.unreachable.empty() && successors < kSuccessorsMax;
         if (successor) ++successors;
         const bool has_room = out.size() < elections.leaders.size() + MemberSet::kSizeMax;
-        if (successor || (has_room && (searches || status.reach.aside))) out.push_back(name);
+        if (successor || (has_room && (searches || status.reach.ineligible))) out.push_back(name);
     }
     return out;
 }
@@ -108,7 +108,7 @@ std::vector<std::string> Reachability::probe_targets(const Elections& elections,
 // successful probes are listed only while a member is unreachable or has stepped down.
 void Reachability::compose_status(const Elections& elections, const MemberStatuses& others) {
     ReachStatus out;
-    out.aside = status_.aside;
+    out.ineligible = status_.ineligible;
     for (const std::string& leader : elections.leaders) {
         // A leader that refuses the secret is not reported, or another service's sidecar could depose it.
         if (links_[leader].lost && last_outcome_is(leader, Outcome::kFailed)) out.unreachable.insert(leader);
@@ -118,7 +118,7 @@ void Reachability::compose_status(const Elections& elections, const MemberStatus
 
     for (const auto& [name, status] : others) {
         const bool matters =
-            status.reach.aside || (!out.unreachable.empty() && !status.reach.unreachable.empty());
+            status.reach.ineligible || (!out.unreachable.empty() && !status.reach.unreachable.empty());
         if (matters && (last_outcome_is(name, Outcome::kLeads) || last_outcome_is(name, Outcome::kReached)))
             out.reached.insert(name);
     }

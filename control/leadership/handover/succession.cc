@@ -32,10 +32,10 @@ std::optional<Contender> most_advanced(const Succession::Input& input, bool succ
     const bool named = input.transfer && !input.transfer->to.empty();
     std::optional<Contender> best;
     for (const auto& [name, status] : input.others) {
-        const std::optional<Standing>& standing = status.standing;
-        if (!standing || !standing->willing || !standing->position) continue;
+        const std::optional<SuccessionStatus>& succession_status = status.succession_status;
+        if (!succession_status || !succession_status->wants_to_lead || !succession_status->position) continue;
         if (successor && (!status.may_lead || (named && name != input.transfer->to))) continue;
-        if (!best || *standing->position > best->position) best = {name, *standing->position};
+        if (!best || *succession_status->position > best->position) best = {name, *succession_status->position};
     }
     return best;
 }
@@ -66,7 +66,7 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
     if (input.leader != 0 && group_has_positions(input)) {
         // The leader's lease may end between two steps. This member must not campaign then, until campaign()
         // has compared the members' positions.
-        out.stands = false;
+        out.may_campaign = false;
         wake_by(out, input.leader_until);
         wake_by(out, now + settings_.max_staleness / 4);  // the next sample
     }
@@ -85,8 +85,8 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
     gap_ = {.position = reported_.highest, .known = heard_.last};
 
     for (const auto& [name, status] : input.others) {
-        if (status.standing)
-            gap_.known = std::max(gap_.known, status.standing->position.value_or(Position{}));
+        if (status.succession_status)
+            gap_.known = std::max(gap_.known, status.succession_status->position.value_or(Position{}));
     }
     gap_until_ = now + kGapAlertTime;
 }
@@ -136,7 +136,7 @@ void Succession::hand_over(const Input& input, Instant now, Decision& out) {
         wake_by(out, since + wait / 2);
         return;
     }
-    out.standing = Standing{.position = position_, .willing = input.willing, .paused = true, .heard = heard_};
+    out.succession_status = SuccessionStatus{.position = position_, .wants_to_lead = input.wants_to_lead, .paused = true, .heard = heard_};
 
     const std::optional<Contender> best = most_advanced(input, /*successor=*/true);
     const auto may_lead = [](const auto& other) { return other.second.may_lead; };
@@ -173,8 +173,8 @@ std::string Succession::refusal(const Input& input, Duration waited) const {
 // A follower publishes its position only while the leader has paused its writes for a handover.
 void Succession::follow(const Input& input, Instant now, Decision& out) {
     const auto is_paused_leader = [&](const auto& other) {
-        const std::optional<Standing>& standing = other.second.standing;
-        return standing && standing->paused && standing->heard.leader == input.leader;
+        const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
+        return succession_status && succession_status->paused && succession_status->heard.leader == input.leader;
     };
     const auto leader = std::find_if(input.others.begin(), input.others.end(), is_paused_leader);
     if (leader == input.others.end()) {
@@ -182,11 +182,11 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
         return;
     }
 
-    merge_leader_position(leader->second.standing->heard);
+    merge_leader_position(leader->second.succession_status->heard);
     inquire(now, out);
     if (position_)
-        out.standing = Standing{
-            .position = position_, .willing = input.willing && hears_majority(input), .heard = heard_};
+        out.succession_status = SuccessionStatus{
+            .position = position_, .wants_to_lead = input.wants_to_lead && hears_majority(input), .heard = heard_};
 }
 
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
@@ -195,7 +195,7 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     const bool connected = hears_majority(input);
     vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
     for (const auto& [name, status] : input.others) {
-        if (status.standing) merge_leader_position(status.standing->heard);
+        if (status.succession_status) merge_leader_position(status.succession_status->heard);
     }
     if (!group_has_positions(input)) {
         end_inquiry();
@@ -203,23 +203,23 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     }
 
     inquire(now, out);
-    const bool willing = connected && input.willing;
-    out.standing = Standing{.position = position_, .willing = willing, .paused = paused_, .heard = heard_};
-    out.stands = position_ && input.forced;
-    if (out.stands || !connected) return;
+    const bool wants_to_lead = connected && input.wants_to_lead;
+    out.succession_status = SuccessionStatus{.position = position_, .wants_to_lead = wants_to_lead, .paused = paused_, .heard = heard_};
+    out.may_campaign = position_ && input.forced;
+    if (out.may_campaign || !connected) return;
 
     // If the leader paused its writes, its last position covers every acknowledged write. A member that has
     // reached that position can campaign immediately.
     const auto paused = [&](const auto& other) {
-        const std::optional<Standing>& standing = other.second.standing;
-        return standing && standing->paused && standing->heard.leader == heard_.leader;
+        const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
+        return succession_status && succession_status->paused && succession_status->heard.leader == heard_.leader;
     };
     if (position_ >= heard_.last &&
         (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
         // Backdate the vacancy to mark the wait for other positions as over. Otherwise the wait would restart
         // when the former leader sees a proposal and withdraws its status.
         vacant_since_ = now - settings_.lease;
-        out.stands = true;
+        out.may_campaign = true;
         return;
     }
 
@@ -233,8 +233,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     }
 
     std::optional<Contender> best = most_advanced(input, /*successor=*/false);
-    out.stands = position_ >= heard_.required && (!best || position_ >= best->position);
-    if (willing && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
+    out.may_campaign = position_ >= heard_.required && (!best || position_ >= best->position);
+    if (wants_to_lead && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
     if (best && best->position < heard_.required)
         out.deadlock =
             Deadlock{.most_advanced = best->name, .position = best->position, .known = heard_.last};
@@ -248,8 +248,8 @@ bool Succession::knows_positions() const {
 // have seen neither a write nor a response to its polls.
 bool Succession::group_has_positions(const Input& input) const {
     return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
-               const std::optional<Standing>& standing = other.second.standing;
-               return other.second.knows_positions || (standing && standing->position > Position{});
+               const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
+               return other.second.knows_positions || (succession_status && succession_status->position > Position{});
            });
 }
 

@@ -48,7 +48,7 @@ class Succession {
 
         Instant leader_until = Instant::max();  // end of the leader's lease
         bool leads = false;                     // this member is that leader
-        bool willing = false;                   // see Standing::willing
+        bool wants_to_lead = false;                   // see SuccessionStatus::wants_to_lead
 
         // True while an operator forces this member to lead.
         bool forced = false;
@@ -77,7 +77,7 @@ class Succession {
     };
 
     struct Decision {
-        bool stands = true;     // this member may campaign
+        bool may_campaign = true;     // this member may campaign
         bool releases = false;  // the handover may end
         std::string refusal{};  // not empty: cancel the transfer
 
@@ -86,7 +86,7 @@ class Succession {
 
         // The caller copies these two into this member's MemberStatus.
         bool knows_positions = false;
-        std::optional<Standing> standing{};
+        std::optional<SuccessionStatus> succession_status{};
 
         // Has a value if this member has just won. The caller restarts ReportedPositions::highest
         // from this position.
@@ -162,7 +162,7 @@ class Succession {
 
     std::optional<Instant> vacant_since_;  // no leader since then
     Token term_ = 0;                       // this member's latest token
-    bool paused_ = false;                  // see Standing::paused
+    bool paused_ = false;                  // see SuccessionStatus::paused
     Gap gap_;
     Instant gap_until_{};  // end of the gap's alert
 };

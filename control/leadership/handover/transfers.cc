@@ -66,7 +66,7 @@ Transfers::Decision Transfers::step(const Input& input, Instant now) {
         if (auto result = follow_request(input, now)) end_request(std::move(*result), now, out);
     }
     confirms_ = confirmation(input);
-    stands_ = !gives_head_start(input, now) && !delays_campaign(input, now);
+    may_campaign_ = !gives_head_start(input, now) && !delays_campaign(input, now);
     return out;
 }
 
@@ -401,7 +401,7 @@ bool Transfers::delays_campaign(const Input& input, Instant now) {
 
 // Returns true if this member must not campaign yet, because its store fails and another member's may work.
 bool Transfers::gives_head_start(const Input& input, Instant now) {
-    const bool could_campaign = input.token == 0 && input.willing;
+    const bool could_campaign = input.token == 0 && input.wants_to_lead;
     head_start_since_ = could_campaign ? std::optional(head_start_since_.value_or(now)) : std::nullopt;
     if (!fails(store_) || (awaited_ && awaited_->to == self_)) return false;
 
@@ -433,7 +433,7 @@ const TransferReply* Transfers::reply_of(const std::string& member, const Input&
 }
 
 bool Transfers::may_lead(const std::string& member, const Input& input) const {
-    if (member == self_) return input.willing && !failed_;
+    if (member == self_) return input.wants_to_lead && !failed_;
     const auto found = input.others.find(member);
     return found != input.others.end() && found->second.may_lead;
 }

@@ -69,7 +69,7 @@ class Transfers {
         bool has_successor = true;
         bool delivered = true;  // see ElectionBackend::status_delivered()
         // True if this member could lead, apart from /health/fail.
-        bool willing = false;
+        bool wants_to_lead = false;
         std::string leader{};
         Token token = 0;          // 0: no leader is known
         bool leads = false;       // this member is that leader
@@ -118,7 +118,7 @@ class Transfers {
     void describe(MemberStatus& status) const;
 
     // Returns false while this member must not campaign, because another member should lead.
-    bool stands() const { return stands_; }
+    bool may_campaign() const { return may_campaign_; }
 
     // Returns false while the leader must keep its lease, because the other members may not know
     // the target yet.
@@ -229,7 +229,7 @@ class Transfers {
     std::optional<Instant> vacant_since_;
     std::uint64_t confirms_ = 0;  // see MemberStatus::confirms
     Token leads_ = 0;             // see MemberStatus::leads
-    bool stands_ = true;
+    bool may_campaign_ = true;
 };
 
 }  // namespace outrider::leadership

@@ -54,7 +54,7 @@ class Group {
     std::string await_leader(Duration timeout) {
         for (const Instant end = now + timeout; now <= end; run(1ms)) {
             for (const auto& [name, member] : members_)
-                if (member.lead(now)) return name;
+                if (member.own_term(now)) return name;
         }
         return "none";
     }
@@ -105,7 +105,7 @@ TEST(Election, HasALeaderSoonAfterAllHaveListened) {
         ASSERT_TRUE(known) << name;
         EXPECT_EQ(known->name, leader);
         EXPECT_EQ(known->port, 8080);
-        EXPECT_EQ(known->token, group[leader].lead(group.now)->token);
+        EXPECT_EQ(known->token, group[leader].own_term(group.now)->token);
     }
 }
 
@@ -113,11 +113,11 @@ TEST(Election, CampaignsOnlyWhileItIsEligible) {
     Group group;
     group.start_all();
     for (const char* name : {"a", "b", "c"})
-        group[name].set_eligible(false, group.now);
+        group[name].set_may_campaign(false, group.now);
     EXPECT_EQ(group.await_leader(3 * kLease), "none");
-    group["b"].set_eligible(true, group.now);
+    group["b"].set_may_campaign(true, group.now);
     EXPECT_EQ(group.await_leader(300ms), "b");
-    group["b"].set_eligible(false, group.now);
+    group["b"].set_may_campaign(false, group.now);
     group.run(3 * kLease);
     EXPECT_EQ(group["b"].state(), State::kLeading);
 }
@@ -126,9 +126,9 @@ TEST(Election, RenewsUnderOneToken) {
     Group group;
     group.start_all();
     const std::string leader = group.await_leader(6s);
-    const auto first = group[leader].lead(group.now);
+    const auto first = group[leader].own_term(group.now);
     group.run(60s);
-    const auto later = group[leader].lead(group.now);
+    const auto later = group[leader].own_term(group.now);
     ASSERT_TRUE(first && later);
     EXPECT_EQ(first->token, later->token);
     EXPECT_EQ(first->since, later->since);
@@ -147,18 +147,18 @@ TEST(Election, PlannedHandoverTakesLessThan300Ms) {
     group.start_all();
     std::string leader = group.await_leader(6s);
     for (int i = 0; i < 20; ++i) {
-        const Token token = group[leader].lead(group.now)->token;
+        const Token token = group[leader].own_term(group.now)->token;
         ASSERT_TRUE(group[leader].transfer(group.now));
         EXPECT_EQ(group[leader].state(), State::kReleasing);
         group.run(3s);
-        EXPECT_TRUE(group[leader].lead(group.now)) << "it renews while requests are in flight";
+        EXPECT_TRUE(group[leader].own_term(group.now)) << "it renews while requests are in flight";
         group[leader].on_quiesced(group.now);
-        EXPECT_EQ(group[leader].state(), State::kAside);
-        EXPECT_FALSE(group[leader].lead(group.now));
+        EXPECT_EQ(group[leader].state(), State::kIneligible);
+        EXPECT_FALSE(group[leader].own_term(group.now));
         const std::string next = group.await_leader(300ms);
         ASSERT_NE(next, "none");
         EXPECT_NE(next, leader);
-        EXPECT_GT(group[next].lead(group.now)->token, token);
+        EXPECT_GT(group[next].own_term(group.now)->token, token);
         leader = next;
         group.run(2s);
     }
@@ -188,7 +188,7 @@ TEST(Election, AnUnhealthyServiceDoesNotLead) {
     Group group;
     for (const char* name : {"a", "b", "c"})
         group.start(name);
-    EXPECT_EQ(group["a"].state(), State::kAside);
+    EXPECT_EQ(group["a"].state(), State::kIneligible);
     EXPECT_EQ(group.await_leader(10s), "none");
     group["b"].set_healthy(true, group.now);
     EXPECT_EQ(group.await_leader(300ms), "b");
@@ -200,12 +200,12 @@ TEST(Election, NextTokenExceedsTheServiceToken) {
     Group group;
     group.start_all();
     const std::string leader = group.await_leader(6s);
-    const Token known = group[leader].lead(group.now)->token + 1'000'000;
+    const Token known = group[leader].own_term(group.now)->token + 1'000'000;
     group[leader].outdated(known, group.now);
     group[leader].on_quiesced(group.now);
     const std::string next = group.await_leader(300ms);
     ASSERT_NE(next, "none");
-    EXPECT_GT(group[next].lead(group.now)->token, known);
+    EXPECT_GT(group[next].own_term(group.now)->token, known);
 }
 
 Instant time_of(Token token) {
@@ -234,9 +234,9 @@ TEST(Election, TwoClocksThatDifferWaitForAQuarterOfTheLeaseButRenewalsDoNot) {
     campaign_with(group, {"a", "b"});
     EXPECT_EQ(group.await_leader(kLease / 4 - 2ms), "none");
     ASSERT_EQ(group.await_leader(30ms), "a");
-    EXPECT_LE(time_of(group["a"].lead(group.now)->token), group.now);
+    EXPECT_LE(time_of(group["a"].own_term(group.now)->token), group.now);
     group.run(kLease / 3 + 1ms);
-    EXPECT_GT(group["a"].lead(group.now)->until, group.now + kLease * 9 / 10);
+    EXPECT_GT(group["a"].own_term(group.now)->until, group.now + kLease * 9 / 10);
     EXPECT_NE(group["a"].token_doubt().find("b -3600.000 s"), std::string::npos);
     group["a"].drain(group.now);
     group["a"].on_quiesced(group.now);
@@ -255,7 +255,7 @@ TEST(Election, ALeaderStepsDownWhenTheClocksProveThatItsTokenIsBehind) {
     ASSERT_EQ(group["a"].hand_over(), HandOver::kUrgent);
     group["a"].on_quiesced(group.now);
     ASSERT_EQ(group.await_leader(30ms), "a");
-    EXPECT_GT(time_of(group["a"].lead(group.now)->token), group.now - 10ms);
+    EXPECT_GT(time_of(group["a"].own_term(group.now)->token), group.now - 10ms);
     EXPECT_EQ(group["a"].token_doubt(), "");
 }
 
@@ -266,7 +266,7 @@ TEST(Election, NonVotingMemberOutvotesASlowClock) {
     ASSERT_EQ(group.await_leader(kLease / 8), "none");
     group.start("c");
     ASSERT_EQ(group.await_leader(110ms), "a");
-    EXPECT_GT(time_of(group["a"].lead(group.now)->token), group.now - 10ms);
+    EXPECT_GT(time_of(group["a"].own_term(group.now)->token), group.now - 10ms);
     EXPECT_EQ(group["a"].token_doubt(), "");
 }
 
@@ -283,7 +283,7 @@ TEST(Election, MemberWithADifferentMemberListDoesNotVoteWhileOthersRun) {
     EXPECT_NE(group[late].disagreement().find("c=c:1"), std::string::npos) << group[late].disagreement();
     EXPECT_NE(group[late].disagreement().find("c=c:2"), std::string::npos);
     EXPECT_TRUE(group[leader].votes(group.now));
-    EXPECT_TRUE(group[leader].lead(group.now)) << "the service goes on";
+    EXPECT_TRUE(group[leader].own_term(group.now)) << "the service goes on";
 
     for (const char* name : {"a", "b", "c"})
         if (name != late) group.kill(name);
@@ -300,7 +300,7 @@ TEST(Election, WakesOnlyAtDeadlines) {
     for (const char* name : {"a", "b", "c"})
         EXPECT_GT(group[name].wake_at(), group.now + 1s) << name;
     group[leader].on_time(group.now + 1h, {});
-    EXPECT_FALSE(group[leader].lead(group.now + 1h)) << "it slept through its lease";
+    EXPECT_FALSE(group[leader].own_term(group.now + 1h)) << "it slept through its lease";
     EXPECT_EQ(group[leader].state(), State::kFollowing);
 }
 
@@ -341,13 +341,13 @@ TEST(Election, AMemberThatAcceptedAFailedRoundsHigherTokenStillVotesForTheLeader
     group.start("b");
     group["a"].set_healthy(true, group.now);
     ASSERT_EQ(group.await_leader(2 * kLease), "a");
-    const Token token = group["a"].lead(group.now)->token;
+    const Token token = group["a"].own_term(group.now)->token;
     group.states["c"] = token + 1;
     group.start("c");
     group.run(2 * kLease);
     group.kill("b");
     group.run(2 * kLease);
-    EXPECT_EQ(group["a"].lead(group.now).value().token, token);
+    EXPECT_EQ(group["a"].own_term(group.now).value().token, token);
 }
 
 TEST(Election, ARenewalDoesNotLowerTheTokenThatANewLeaderNeeds) {

@@ -65,10 +65,10 @@ Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Dur
         const RequestWait::Requests requests{
             .write_responses = static_cast<std::uint64_t>(std::min(time, responds_for) / 500ms),
             .has_writes = true,
-            .key_at_stake = time <= key_for};
-        const RequestWait::Patience patience{.check_interval = interval,
+            .abort_leaves_unknown_key = time <= key_for};
+        const RequestWait::WriteGrace write_grace{.check_interval = interval,
                                              .nobody_may_lead = time <= alone_for};
-        const Duration limit = wait.limit_for(kind, {.drain_timeout = 25s}, requests, patience, t0 + time);
+        const Duration limit = wait.limit_for(kind, {.drain_timeout = 25s}, requests, write_grace, t0 + time);
         if (wait.step(t0 + time, limit) == Step::kAbort) return time;
     }
 }

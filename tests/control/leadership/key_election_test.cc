@@ -48,7 +48,7 @@ class Group {
     std::string await_leader(Duration timeout) {
         for (const Instant end = now + timeout; now <= end; run(1ms)) {
             for (const auto& [name, member] : members_)
-                if (member.lead(now)) return name;
+                if (member.own_term(now)) return name;
         }
         return "none";
     }
@@ -95,11 +95,11 @@ using Names = std::vector<std::string>;
 TEST(KeyElection, CampaignsOnlyWhileItIsEligible) {
     Group group;
     for (const char* name : {"a", "b", "c"})
-        group[name].set_eligible(false, group.now);
+        group[name].set_may_campaign(false, group.now);
     EXPECT_EQ(group.await_leader(kLease + 1s), "none");
-    group["b"].set_eligible(true, group.now);
+    group["b"].set_may_campaign(true, group.now);
     EXPECT_EQ(group.await_leader(300ms), "b");
-    group["b"].set_eligible(false, group.now);
+    group["b"].set_may_campaign(false, group.now);
     group.run(3 * kLease);
     EXPECT_EQ(group["b"].state(), State::kLeading);
 }
@@ -116,10 +116,10 @@ TEST(KeyElection, ALeaderRenewsThreeTimesALeaseAndAFollowerReadsOnce) {
     const std::string leader = group.await_leader(300ms);
     ASSERT_NE(leader, "none");
     group.run(1s);
-    const Token token = group[leader].lead(group.now)->token;
+    const Token token = group[leader].own_term(group.now)->token;
     group.asked.clear();
     group.run(12 * kLease);
-    EXPECT_EQ(group[leader].lead(group.now)->token, token);
+    EXPECT_EQ(group[leader].own_term(group.now)->token, token);
     for (const char* name : {"a", "b", "c"}) {
         const Names& asked = group.asked[name];
         const auto renewals = std::count(asked.begin(), asked.end(), "renew");
@@ -136,18 +136,18 @@ TEST(KeyElection, PlannedHandoverTakesLessThan300Ms) {
     for (int i = 0; i < 20; ++i) {
         ASSERT_NE(leader, "none");
         group.run(2s);
-        const Token token = group[leader].lead(group.now)->token;
+        const Token token = group[leader].own_term(group.now)->token;
         ASSERT_TRUE(group[leader].transfer(group.now));
         group.run(2 * kLease);
         EXPECT_EQ(group[leader].state(), State::kReleasing);
-        EXPECT_TRUE(group[leader].lead(group.now)) << "it renews while requests are in flight";
+        EXPECT_TRUE(group[leader].own_term(group.now)) << "it renews while requests are in flight";
         group.asked.clear();
         group[leader].on_quiesced(group.now);
-        EXPECT_FALSE(group[leader].lead(group.now));
+        EXPECT_FALSE(group[leader].own_term(group.now));
         const std::string next = group.await_leader(300ms);
         ASSERT_NE(next, "none");
         EXPECT_NE(next, leader);
-        EXPECT_GT(group[next].lead(group.now)->token, token);
+        EXPECT_GT(group[next].own_term(group.now)->token, token);
         EXPECT_EQ(group.asked[leader].at(0), "revoke");
         leader = next;
     }
@@ -177,14 +177,14 @@ TEST(KeyElection, AResponseDoesNotReviveAnExpiredLeadership) {
     const std::string leader = group.await_leader(300ms);
     ASSERT_NE(leader, "none");
     KeyElection& process = group[leader];
-    const Leader lead = *process.lead(group.now);
+    const Leader own_term = *process.own_term(group.now);
     process.on_time(group.now + kLease / 2, {});
     const Request renewal = process.take_requests().at(0);
-    process.on_leased(renewal.round, true, lead.until - 1ms);
+    process.on_leased(renewal.round, true, own_term.until - 1ms);
     ASSERT_EQ(process.take_requests().at(0).kind, Kind::kRead);
     // The process stalled, and the response arrives before on_time().
-    process.on_keys(renewal.round, {lead, renewal.lease, lead.token, 1}, lead.until, {});
-    EXPECT_FALSE(process.lead(lead.until));
+    process.on_keys(renewal.round, {own_term, renewal.lease, own_term.token, 1}, own_term.until, {});
+    EXPECT_FALSE(process.own_term(own_term.until));
     const auto requests = process.take_requests();
     ASSERT_EQ(requests.size(), 1u);
     EXPECT_EQ(requests[0].kind, Kind::kRevoke);

@@ -47,7 +47,7 @@ struct Process {
         store(record);
         election.on_watch_event(stored, now);
     }
-    Token token() const { return election.lead(now).value_or(Leader{}).token; }
+    Token token() const { return election.own_term(now).value_or(Leader{}).token; }
 };
 
 LeaseRecord held(Duration lease = kLease) {

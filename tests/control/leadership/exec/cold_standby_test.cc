@@ -25,14 +25,14 @@ constexpr std::uint64_t kA = 1, kB = 2;  // wrappers
 struct Member {
     explicit Member(bool checked = true) : cold(kLease, checked) {}
 
-    ColdStandby::Lead lead() const { return {token, now + kLease, releasing}; }
-    WrapperOrder report(const WrapperReport& one) { return cold.on_report(one, lead(), now); }
+    ColdStandby::OwnTerm own_term() const { return {token, now + kLease, releasing}; }
+    WrapperOrder report(const WrapperReport& one) { return cold.on_report(one, own_term(), now); }
     WrapperOrder idle(std::uint64_t wrapper = kA) { return report({.wrapper = wrapper}); }
     WrapperOrder running() { return report({.wrapper = kA, .token = last, .running = true, .ready = ready}); }
     WrapperOrder gone() { return report({.wrapper = kA, .token = last}); }
     void pass(Duration time) {
         now += time;
-        cold.advance(lead(), now);
+        cold.advance(own_term(), now);
     }
     bool win_and_probe() {
         token = ++last;
@@ -62,7 +62,7 @@ struct Member {
             pass(500ms);
     }
     // Returns how long the member backs off while its wrapper is idle.
-    Duration time_aside() {
+    Duration time_ineligible() {
         release();
         const Instant began = now;
         for (idle(); !cold.may_lead(); idle())
@@ -137,7 +137,7 @@ TEST(ColdStandby, AHandoverStopsTheProgramAfterTheRequestsAndRenewsItsLease) {
     EXPECT_THAT(m.cold.problem(), HasSubstr("has not exited"));
     m.gone();
     EXPECT_FALSE(m.cold.program_may_run());
-    EXPECT_EQ(m.time_aside(), 0s);
+    EXPECT_EQ(m.time_ineligible(), 0s);
 }
 
 TEST(ColdStandby, BacksOffExponentiallyAfterFailures) {
@@ -147,13 +147,13 @@ TEST(ColdStandby, BacksOffExponentiallyAfterFailures) {
         m.gone();
         EXPECT_THAT(m.cold.describe(), HasSubstr("it exited"));
         EXPECT_EQ(m.cold.problem().empty(), expected == 1s);
-        EXPECT_EQ(m.time_aside(), expected);
+        EXPECT_EQ(m.time_ineligible(), expected);
     }
     m.serve();
     m.run_for(ColdStandby::kProvenAfter);
     EXPECT_EQ(m.cold.problem(), "");
     m.gone();
-    EXPECT_EQ(m.time_aside(), 1s);
+    EXPECT_EQ(m.time_ineligible(), 1s);
 }
 
 TEST(ColdStandby, OldFailuresAreNotReportedForEver) {
@@ -161,7 +161,7 @@ TEST(ColdStandby, OldFailuresAreNotReportedForEver) {
     for (int i = 0; i < 2; ++i) {
         m.start();
         m.gone();
-        m.time_aside();
+        m.time_ineligible();
     }
     EXPECT_THAT(m.cold.problem(), HasSubstr("failed 2 times"));
     m.pass(5min);
@@ -187,7 +187,7 @@ TEST(ColdStandby, AProgramThatIsLateOrBecomesUnhealthyIsStoppedAndFails) {
         m.cold.stop_program();
         m.gone();
         EXPECT_THAT(m.cold.describe(), HasSubstr(late ? "not healthy within" : "became unhealthy"));
-        EXPECT_EQ(m.time_aside(), 1s);
+        EXPECT_EQ(m.time_ineligible(), 1s);
     }
 }
 
@@ -246,14 +246,14 @@ TEST(ColdStandby, ALostLeaseStopsTheProgramAndIsNotItsFailure) {
     EXPECT_EQ(order.lease_left, 0s);
     EXPECT_FALSE(m.cold.may_lead());
     m.gone();
-    EXPECT_EQ(m.time_aside(), 0s);
+    EXPECT_EQ(m.time_ineligible(), 0s);
 
     // The wrapper kills the program shortly before the lease ends.
     m.serve();
     m.pass(kLease * 9 / 10);
     m.gone();
     EXPECT_FALSE(m.cold.may_lead());
-    EXPECT_EQ(m.time_aside(), 0s);
+    EXPECT_EQ(m.time_ineligible(), 0s);
 }
 
 TEST(ColdStandby, TakesTheTimeoutsOfTheProgramsWrapper) {
@@ -309,7 +309,7 @@ TEST(ColdStandby, ReportsFailingChecksDuringAStartAndTheFirstFailedStart) {
     m.run_for(kDefaultStartTimeout);
     m.cold.stop_program();
     m.gone();
-    m.time_aside();
+    m.time_ineligible();
     EXPECT_THAT(m.cold.problem(), testing::ContainsRegex("failed to start.*status 404"));
     m.serve();
     EXPECT_EQ(m.cold.problem(), "");
@@ -322,7 +322,7 @@ TEST(ColdStandby, AFailedStartMakesACandidateUnreadyUntilAStartSucceeds) {
         m.run_for(ColdStandby::kStartedAfter - 1s);
         EXPECT_EQ(m.cold.unready_reason(), "");
         m.gone();
-        EXPECT_EQ(m.time_aside(), 1s);
+        EXPECT_EQ(m.time_ineligible(), 1s);
         m.start();
         EXPECT_EQ(m.cold.unready_reason(), "the program failed to start: it exited");
         m.cold.on_health(true, m.now);
@@ -339,9 +339,9 @@ TEST(ColdStandby, AFailedStartCountsUntilAnotherMemberHasLedForFifteenMinutes) {
     m.gone();
     m.release();
     m.pass(1h);
-    m.cold.on_other_lead(15min - 1s);
+    m.cold.on_other_term(15min - 1s);
     EXPECT_NE(m.cold.unready_reason(), "");
-    m.cold.on_other_lead(15min);
+    m.cold.on_other_term(15min);
     EXPECT_EQ(m.cold.unready_reason(), "");
 }
 

@@ -56,7 +56,7 @@ struct Group {
             if (name == self || !member.runs) continue;
             out[name].reach = member.reachability.status();
             out[name].reach.port = 8080;
-            out[name].may_lead = member.may_lead && !out[name].reach.aside;
+            out[name].may_lead = member.may_lead && !out[name].reach.ineligible;
         }
         return out;
     }
@@ -294,7 +294,7 @@ TEST(Reachability, PartitionLeaderBacksOffUntilReachableOrNeeded) {
         group.run_until_step_down();
         group.elect({"b", "c"});
         group.run(100 * kLease);
-        EXPECT_TRUE(group["a"].status().aside);
+        EXPECT_TRUE(group["a"].status().ineligible);
         EXPECT_EQ(group.unready(), "");
         if (needed) {
             group.members.at("b").may_lead = group.members.at("c").may_lead = false;
@@ -302,7 +302,7 @@ TEST(Reachability, PartitionLeaderBacksOffUntilReachableOrNeeded) {
             group.cut.clear();
         }
         group.run(2 * kLease);
-        EXPECT_FALSE(group["a"].status().aside);
+        EXPECT_FALSE(group["a"].status().ineligible);
     }
 }
 
@@ -319,7 +319,7 @@ TEST(Reachability, LeadersOfPartitionsStayReadyIfEachMissesAnother) {
 TEST(Reachability, FullStatusRoundTripsAndLargerOneIsRefused) {
     MemberStatus status;
     status.reach = {
-        .host = std::string(45, 'f'), .port = 65535, .leader = std::string(64, 'l'), .aside = true};
+        .host = std::string(45, 'f'), .port = 65535, .leader = std::string(64, 'l'), .ineligible = true};
     for (int i = 0; i < 100; ++i) {
         status.reach.unreachable.insert("u" + std::to_string(i));
         status.reach.reporters.insert("r" + std::to_string(i));

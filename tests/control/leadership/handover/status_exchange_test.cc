@@ -11,7 +11,7 @@ using namespace std::chrono_literals;
 
 constexpr Duration kLease = 2s;
 
-MemberStatus willing() {
+MemberStatus wants_to_lead() {
     MemberStatus out;
     out.may_lead = true;
     return out;
@@ -38,21 +38,21 @@ struct Pair {
 TEST(StatusExchange, ChangeCostsOneDatagramOneAckAndOneRetransmission) {
     Pair pair;
     pair.exchange();
-    pair.a.set_status(willing(), pair.now);
+    pair.a.set_status(wants_to_lead(), pair.now);
     EXPECT_FALSE(pair.a.delivered());
     EXPECT_EQ(pair.exchange(), 2);
     EXPECT_TRUE(pair.a.delivered());
-    EXPECT_EQ(pair.b.statuses().at("a"), willing());
+    EXPECT_EQ(pair.b.statuses().at("a"), wants_to_lead());
     pair.now += 40ms;
     EXPECT_EQ(pair.exchange(), 1);
-    pair.a.set_status(willing(), pair.now);
+    pair.a.set_status(wants_to_lead(), pair.now);
     EXPECT_EQ(pair.a.wake_at(), pair.now + kLease / 4);
 }
 
 TEST(StatusExchange, ALostChangeIsSentAgainSoon) {
     Pair pair;
     pair.exchange();
-    pair.a.set_status(willing(), pair.now);
+    pair.a.set_status(wants_to_lead(), pair.now);
     pair.a.take_due(pair.now);
     EXPECT_EQ(pair.a.wake_at(), pair.now + 40ms);
     pair.now += 40ms;
@@ -63,7 +63,7 @@ TEST(StatusExchange, ALostChangeIsSentAgainSoon) {
 TEST(StatusExchange, ALateDatagramDoesNotReplaceANewerStatus) {
     Pair pair;
     const StatusMessage late = pair.a.take_due(pair.now).at(0).message;
-    pair.a.set_status(willing(), pair.now);
+    pair.a.set_status(wants_to_lead(), pair.now);
     pair.exchange();
     pair.b.on_message("a", late, pair.now);
     EXPECT_TRUE(pair.b.statuses().at("a").may_lead);
@@ -71,7 +71,7 @@ TEST(StatusExchange, ALateDatagramDoesNotReplaceANewerStatus) {
 
 TEST(StatusExchange, ARestartedMemberReplacesItsStatusAndGetsTheOthersAtOnce) {
     Pair pair;
-    pair.a.set_status(willing(), pair.now);
+    pair.a.set_status(wants_to_lead(), pair.now);
     pair.exchange();
     StatusExchange restarted("g", {"b"}, kLease, 3);
     pair.b.on_message("a", restarted.take_due(pair.now).at(0).message, pair.now);
@@ -83,7 +83,7 @@ TEST(StatusExchange, ARestartedMemberReplacesItsStatusAndGetsTheOthersAtOnce) {
 TEST(StatusExchange, ASilentMemberDisappearsAfterALeaseAndDelaysNoDelivery) {
     Pair pair;
     pair.exchange();
-    pair.a.set_status(willing(), pair.now);
+    pair.a.set_status(wants_to_lead(), pair.now);
     pair.a.take_due(pair.now + kLease - 1ms);
     EXPECT_EQ(pair.a.statuses().size(), 1u);
     EXPECT_EQ(pair.a.wake_at(), pair.now + kLease);
@@ -122,16 +122,16 @@ MemberStatus largest_status(std::size_t name_bytes, std::size_t others) {
         .reply = TransferReply{request, TransferReply::Stage::kRefused, std::string(kRefusalBytesMax, 'r')},
         .confirms = ~0ull,
         .knows_positions = true,
-        .standing =
-            Standing{
-                .position = highest, .willing = true, .paused = true, .heard = {kTokenMax, highest, highest}},
+        .succession_status =
+            SuccessionStatus{
+                .position = highest, .wants_to_lead = true, .paused = true, .heard = {kTokenMax, highest, highest}},
         .reach = {.host = std::string(kHostBytesMax, 'h'),
                   .port = 65535,
                   .leader = std::string(kNameBytesMax, 'l'),
                   .unreachable = all,
                   .reporters = all,
                   .reached = all,
-                  .aside = true}};
+                  .ineligible = true}};
 }
 
 TEST(StatusWire, TheLargestStatusArrives) {
@@ -150,12 +150,12 @@ TEST(StatusWire, TheLargestStatusArrives) {
 TEST(StatusWire, RejectsOutOfRangeValues) {
     MemberStatus status;
     const Position highest{kTokenMax, ~0ull};
-    status.standing = {.position = highest,
-                       .willing = true,
+    status.succession_status = {.position = highest,
+                       .wants_to_lead = true,
                        .paused = true,
                        .heard = {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
     EXPECT_EQ(decode_status(encode(status)), status);
-    ++status.standing->position->token;
+    ++status.succession_status->position->token;
     EXPECT_FALSE(decode_status(encode(status)));
     EXPECT_FALSE(decode_status("no status"));
 }

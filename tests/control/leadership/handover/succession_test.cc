@@ -130,7 +130,7 @@ class Group {
                                             .has_statuses = has_statuses,
                                             .leader = leader.empty() ? 0 : token,
                                             .leads = leads,
-                                            .willing = member.healthy,
+                                            .wants_to_lead = member.healthy,
                                             .forced = member.forced,
                                             .hand_over = leads ? hand_over : std::nullopt,
                                             .quiesced = leads,
@@ -143,8 +143,8 @@ class Group {
         MemberStatus status;
         status.may_lead = member.healthy;
         status.knows_positions = member.decision.knows_positions;
-        status.standing = member.decision.standing;
-        member.status_changes += status.standing != member.status.standing;
+        status.succession_status = member.decision.succession_status;
+        member.status_changes += status.succession_status != member.status.succession_status;
         member.status = status;
     }
     void tick() {
@@ -156,8 +156,8 @@ class Group {
         std::vector<std::string> candidates;
         for (auto& [name, member] : members) {
             step(name, member, all);
-            const bool aside = name == aside_ && now < aside_until_;
-            if (member.decision.stands && member.healthy && member.connected && !aside)
+            const bool ineligible = name == ineligible_ && now < ineligible_until_;
+            if (member.decision.may_campaign && member.healthy && member.connected && !ineligible)
                 candidates.push_back(name);
         }
         known_token_ = leader.empty() ? 0 : token;
@@ -165,8 +165,8 @@ class Group {
             leader = candidates[random_.next() % candidates.size()];
             ++token;
         } else if (hand_over && members.at(leader).decision.releases) {
-            aside_ = leader;
-            aside_until_ = now + 1s;
+            ineligible_ = leader;
+            ineligible_until_ = now + 1s;
             end_term();
         } else if (hand_over && !members.at(leader).decision.refusal.empty()) {
             refusal = members.at(leader).decision.refusal;
@@ -178,8 +178,8 @@ class Group {
     const std::size_t voters_;
     Random random_;
     Token known_token_ = 0;  // in the previous tick
-    std::string aside_;
-    Instant aside_until_{};
+    std::string ineligible_;
+    Instant ineligible_until_{};
 };
 
 // Returns a group in which "a" is the leader, and all members have applied its write 100.1.
@@ -218,7 +218,7 @@ TEST(Succession, PublishesAndChecksNothingWhileALeaderServes) {
         group.write();
     for (const auto& [name, member] : group.members) {
         EXPECT_EQ(member.checks + member.status_changes, 0);
-        EXPECT_FALSE(member.decision.stands);
+        EXPECT_FALSE(member.decision.may_campaign);
     }
 }
 
@@ -247,7 +247,7 @@ TEST(Succession, AWriteOnOldDataDoesNotOutrankTheLostWritesOfAnEarlierTerm) {
             .latest = written_on_old, .highest = lost, .in_checks = true, .fell_to = written_on_old}};
     ASSERT_TRUE(core.step(vacant, now).checks);
     core.on_checked(written_on_old, now);
-    EXPECT_EQ(core.step(vacant, now).standing.value().position, (Position{7, 11}));
+    EXPECT_EQ(core.step(vacant, now).succession_status.value().position, (Position{7, 11}));
 }
 
 TEST(Succession, CountsAnAbortedWriteAsTheLastOne) {
@@ -273,7 +273,7 @@ TEST(Succession, RefusesATransferWhenNoMemberCatchesUp) {
               "replication, or accept the loss of writes with --to MEMBER --force");
     group.run(100ms);
     for (const auto& [name, member] : group.members)
-        EXPECT_FALSE(member.status.standing);
+        EXPECT_FALSE(member.status.succession_status);
 
     group["c"].applied = last;
     group.transfer("b");
@@ -305,14 +305,14 @@ TEST(Succession, SuccessorKeepsCampaigningWhenTheFormerLeaderWithdrawsItsStatus)
     const Position last{100, 1};
     const Instant now{100s};
     MemberStatuses others;
-    others["a"].standing = Standing{.position = last, .paused = true, .heard = {100, last, {}}};
+    others["a"].succession_status = SuccessionStatus{.position = last, .paused = true, .heard = {100, last, {}}};
     const Succession::Input input{
-        .others = others, .willing = true, .reported = {.latest = last, .highest = last, .in_checks = true}};
+        .others = others, .wants_to_lead = true, .reported = {.latest = last, .highest = last, .in_checks = true}};
     EXPECT_TRUE(core.step(input, now).checks);
     core.on_checked(last, now);
-    EXPECT_TRUE(core.step(input, now).stands);
-    others["a"].standing.reset();
-    EXPECT_TRUE(core.step(input, now).stands);
+    EXPECT_TRUE(core.step(input, now).may_campaign);
+    others["a"].succession_status.reset();
+    EXPECT_TRUE(core.step(input, now).may_campaign);
 }
 
 TEST(Succession, ReturnsToTheFormerLeaderWhenItsSuccessorFails) {

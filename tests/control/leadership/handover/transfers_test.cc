@@ -17,7 +17,7 @@ constexpr Duration kLease = 2s;
 struct Group {
     struct Member {
         Transfers transfers;
-        bool willing = true;
+        bool wants_to_lead = true;
         bool frozen = false;  // keeps its last status
         bool delivered = true;
         bool invited = false;
@@ -52,7 +52,7 @@ struct Group {
                 .has_statuses = true,
                 .has_successor = true,
                 .delivered = member.delivered,
-                .willing = member.willing,
+                .wants_to_lead = member.wants_to_lead,
                 .leader = leader,
                 .token = token,
                 .leads = leader == name,
@@ -67,7 +67,7 @@ struct Group {
         if (decision.result) member.result = decision.result;
         if (!decision.warning.empty()) member.warnings.push_back(decision.warning);
         member.status = {};
-        member.status.may_lead = member.willing;
+        member.status.may_lead = member.wants_to_lead;
         member.transfers.describe(member.status);
     }
     void run(Duration time) {
@@ -91,10 +91,10 @@ struct Group {
         hands_over = false;
         run(50ms);
     }
-    std::string standing() const {
+    std::string succession_status() const {
         std::string out;
         for (const auto& [name, member] : members)
-            out += member.transfers.stands() ? name : "";
+            out += member.transfers.may_campaign() ? name : "";
         return out;
     }
     std::string failure(const std::string& at) {
@@ -111,14 +111,14 @@ TEST(Transfers, OnlyTransferTargetCampaigns) {
         EXPECT_EQ(group["a"].transfers.accepted()->to, "c");
         EXPECT_TRUE(group["c"].invited);
         group.run(30s);  // requests finish
-        EXPECT_EQ(group.standing(), "c");
+        EXPECT_EQ(group.succession_status(), "c");
         group.elect("");
-        EXPECT_EQ(group.standing(), "c");
+        EXPECT_EQ(group.succession_status(), "c");
         EXPECT_FALSE(group[at].result);
         group.elect("c");
         EXPECT_EQ(group.failure(at), "");
         EXPECT_EQ(group[at].result->leader, "c");
-        EXPECT_EQ(group.standing(), "abc");
+        EXPECT_EQ(group.succession_status(), "abc");
         group.run(10s);
         EXPECT_EQ(group.hand_overs, 1);
         EXPECT_FALSE(group["a"].status.reply || group[at].status.transfer || group["c"].status.confirms);
@@ -132,7 +132,7 @@ TEST(Transfers, UntargetedTransferStartsAtOnceAndAllCampaign) {
     EXPECT_EQ(group.failure("a"), "");
     EXPECT_TRUE(group["a"].transfers.may_release(group.now));
     group.run(100ms);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
 }
 
 TEST(Transfers, ATransferToTheLeaderChangesNothing) {
@@ -156,11 +156,11 @@ TEST(Transfers, UnfitTargetsAreRefusedBeforeAnyHandover) {
                 }).starts_with("this sidecar is not in contact with a member named x; known members: "));
     EXPECT_EQ(refusal("c", [](Group& g) { g["c"].frozen = true; }), "c is not responding");
     EXPECT_TRUE(
-        refusal("c", [](Group& g) { g["c"].willing = false; }).starts_with("c is not eligible to lead"));
+        refusal("c", [](Group& g) { g["c"].wants_to_lead = false; }).starts_with("c is not eligible to lead"));
     EXPECT_TRUE(refusal("c", [](Group& g) {
                     g["c"].transfers.set_failed(true);
                 }).starts_with("c is not eligible to lead"));
-    EXPECT_EQ(refusal("", [](Group& g) { g["b"].willing = g["c"].willing = false; }),
+    EXPECT_EQ(refusal("", [](Group& g) { g["b"].wants_to_lead = g["c"].wants_to_lead = false; }),
               "no other member is eligible to lead");
 }
 
@@ -171,9 +171,9 @@ TEST(Transfers, TargetDeathDuringHandoverDelaysElectionByASecond) {
     group["c"].frozen = true;
     group.elect("");
     group.run(900ms);
-    EXPECT_EQ(group.standing(), "c");
+    EXPECT_EQ(group.succession_status(), "c");
     group.run(100ms);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
     group.elect("b");
     EXPECT_EQ(group.failure("b"), "c did not take over; b is the leader");
 }
@@ -212,7 +212,7 @@ TEST(Transfers, ALateRefusalReachesTheRequesterAndTheRequestDoesNotFireAgain) {
     group.hands_over = false;
     group.run(100ms);
     EXPECT_EQ(group.failure("b"), "c lacks a write");
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
     group.step("a", late);
     EXPECT_FALSE(group["a"].status.reply);
     EXPECT_EQ(group.hand_overs, 1);
@@ -277,15 +277,15 @@ TEST(Transfers, AFailedLeaderHandsOverAndCampaignsOnlyAsTheLastResort) {
     EXPECT_EQ(group.hand_overs, 1);
     group.elect("");
     group.run(4s);
-    EXPECT_EQ(group.standing(), "bc");
+    EXPECT_EQ(group.succession_status(), "bc");
     group.run(1s);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
     group.elect("b");
-    EXPECT_EQ(group.standing(), "bc");
+    EXPECT_EQ(group.succession_status(), "bc");
     EXPECT_FALSE(group["a"].result);
     group["a"].transfers.set_failed(false);
     group.run(10ms);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
 }
 
 TEST(Transfers, IfAllAreFailedTheLeaderStaysUntilOneIsBack) {
@@ -296,11 +296,11 @@ TEST(Transfers, IfAllAreFailedTheLeaderStaysUntilOneIsBack) {
     group["a"].transfers.set_failed(true);
     group.run(10s);
     EXPECT_EQ(group.hand_overs, 0);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
     group["c"].transfers.set_failed(false);
     group.run(50ms);
     EXPECT_EQ(group.hand_overs, 1);
-    EXPECT_EQ(group.standing(), "c");
+    EXPECT_EQ(group.succession_status(), "c");
 }
 
 TEST(Transfers, AFailedLeaderRetriesTransfersWithBackoff) {
@@ -322,7 +322,7 @@ TEST(Transfers, ALeaderMayNameItsSuccessorWithoutARequest) {
     group.hands_over = true;
     group["a"].transfers.name_successor("b", group.token);
     group.run(50ms);
-    EXPECT_EQ(group.standing(), "b");
+    EXPECT_EQ(group.succession_status(), "b");
 }
 
 TEST(Transfers, FormerLeaderCampaignsLastIfItsSuccessorDoesNotTakeOver) {
@@ -333,9 +333,9 @@ TEST(Transfers, FormerLeaderCampaignsLastIfItsSuccessorDoesNotTakeOver) {
     group.run(50ms);
     group.elect("");
     group.run(reply_time);
-    EXPECT_EQ(group.standing(), "bc");
+    EXPECT_EQ(group.succession_status(), "bc");
     group.run(reply_time);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
 }
 
 TEST(Transfers, WithoutStatusesOnlyTheLeaderTransfersAndOnlyToAVolunteer) {
@@ -378,9 +378,9 @@ TEST(Transfers, WithoutStatusesFailedMemberKeepsLeadingOrCampaignsAfterASecond) 
 
     const Transfers::Input vacant{.others = none, .has_statuses = false, .has_successor = false};
     transfers.step(vacant, Instant{3s});
-    EXPECT_FALSE(transfers.stands());
+    EXPECT_FALSE(transfers.may_campaign());
     transfers.step(vacant, Instant{4s});
-    EXPECT_TRUE(transfers.stands());
+    EXPECT_TRUE(transfers.may_campaign());
 }
 
 TEST(Transfers, LeaderWithoutItsStoreHandsOverOnlyToAMemberWithAWorkingStore) {
@@ -417,14 +417,14 @@ TEST(Transfers, AMemberWhoseStoreFailsGivesAHeadStartOnlyToABetterOne) {
     group["a"].transfers.set_store(StoreState::kFailing);
     group["b"].transfers.set_store(StoreState::kLost);
     group.elect("");
-    EXPECT_EQ(group.standing(), "c");
+    EXPECT_EQ(group.succession_status(), "c");
     group.run(500ms);
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
 
     group.elect("c");
     group["c"].transfers.set_store(StoreState::kFailing);
     group.elect("");
-    EXPECT_EQ(group.standing(), "abc");
+    EXPECT_EQ(group.succession_status(), "abc");
 }
 
 }  // namespace
