@@ -25,7 +25,7 @@ namespace {
 
 // Returns drain.timeout for a pod that may lead. In a handover, the requests in flight get the pod's original
 // grace period. With --exec, fit_shutdown() adds the program's stop timeout to the grace period.
-Duration hand_over_timeout(const Workload& workload, const InjectPlan& plan) {
+Duration handover_timeout(const Workload& workload, const InjectPlan& plan) {
     using namespace std::chrono_literals;
     constexpr Duration kGraceMin = 20s;
     constexpr Duration kGraceMax = 1h;
@@ -248,7 +248,7 @@ SidecarFile write_sidecar_file(const Workload& workload, const InjectPlan& plan)
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
     text += "\n[drain]\ndelay   = \"" + to_string(drain_delay_for(workload, plan)) + "\"\n";
-    if (plan.standby) text += "timeout = \"" + to_string(hand_over_timeout(workload, plan)) + "\"\n";
+    if (plan.standby) text += "timeout = \"" + to_string(handover_timeout(workload, plan)) + "\"\n";
     if (plan.standby) text += leadership_table(plan);
     if (plan.upstream) text += routing_tables(workload, plan);
 

@@ -92,7 +92,7 @@ struct LeadershipSettings {
 };
 
 // Returns how long a request waits for a leader: `hold`, or by default long enough to replace a crashed
-// leader. A cold standby needs longer, which leadership::HandOverLimits::hold() computes.
+// leader. A cold standby needs longer, which leadership::HandoverLimits::hold() computes.
 inline Duration hold_of(const LeadershipSettings& group) {
     return group.hold != 0s ? group.hold : group.lease + 2s;
 }

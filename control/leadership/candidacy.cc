@@ -11,7 +11,7 @@ constexpr Duration kIneligibleAfterTransfer = 1s;
 
 }  // namespace
 
-void Candidacy::set_healthy(bool healthy, Instant now, HandOver kind) {
+void Candidacy::set_healthy(bool healthy, Instant now, Handover kind) {
     now_ = now;
     // A leader also processes a repeated unhealthy report, because it may make the handover urgent.
     if (healthy == healthy_ && (healthy || !own_term_)) return;
@@ -37,10 +37,10 @@ void Candidacy::set_may_campaign(bool may_campaign, Instant now) {
 void Candidacy::drain(Instant now) {
     now_ = now;
     draining_ = true;
-    step_down(HandOver::kPlanned);
+    step_down(Handover::kPlanned);
 }
 
-bool Candidacy::transfer(Instant now, HandOver kind) {
+bool Candidacy::transfer(Instant now, Handover kind) {
     now_ = now;
     if (!own_term(now)) return false;
     transferring_ = true;
@@ -49,8 +49,8 @@ bool Candidacy::transfer(Instant now, HandOver kind) {
 }
 
 bool Candidacy::cancel_transfer() {
-    if (!transferring_ || hand_over_ != HandOver::kPlanned || !wants_to_lead() || !renews_) return false;
-    hand_over_.reset();
+    if (!transferring_ || handover_ != Handover::kPlanned || !wants_to_lead() || !renews_) return false;
+    handover_.reset();
     transferring_ = false;
     return true;
 }
@@ -65,13 +65,13 @@ void Candidacy::invite(Instant now) {
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
     tokens_.observe(std::min(token, kReportedTokenMax));
-    if (own_term_ && token > own_term_->token) step_down(HandOver::kUrgent);
+    if (own_term_ && token > own_term_->token) step_down(Handover::kUrgent);
 }
 
 // A leader begins a handover, and any other member stops its campaign.
-void Candidacy::step_down(HandOver kind) {
+void Candidacy::step_down(Handover kind) {
     if (own_term_) {
-        hand_over_ = std::max(hand_over_.value_or(kind), kind);
+        handover_ = std::max(handover_.value_or(kind), kind);
     } else {
         abort_round();
     }
@@ -79,7 +79,7 @@ void Candidacy::step_down(HandOver kind) {
 
 void Candidacy::on_quiesced(Instant now) {
     now_ = now;
-    if (!hand_over_) return;
+    if (!handover_) return;
     if (transferring_) ineligible_until_ = now + kIneligibleAfterTransfer;
     end_own_term(/*released=*/true);
 }
@@ -87,12 +87,12 @@ void Candidacy::on_quiesced(Instant now) {
 void Candidacy::on_stuck(Instant now) {
     now_ = now;
     // The report only matters during a handover. At any other time it is stale, and renewals continue.
-    renews_ = !hand_over_;
+    renews_ = !handover_;
     if (!renews_) abort_round();
 }
 
 State Candidacy::state() const {
-    if (own_term_) return hand_over_ ? State::kReleasing : State::kLeading;
+    if (own_term_) return handover_ ? State::kReleasing : State::kLeading;
     return may_lead() ? State::kFollowing : State::kIneligible;
 }
 
@@ -102,7 +102,7 @@ std::optional<Leader> Candidacy::own_term(Instant now) const {
 
 void Candidacy::end_own_term(bool released) {
     own_term_.reset();
-    hand_over_.reset();
+    handover_.reset();
     transferring_ = false;
     renews_ = true;
     own_term_ended(released);

@@ -22,7 +22,7 @@
 
 #include "base/random.h"
 #include "base/time.h"
-#include "control/leadership/hand_over.h"
+#include "control/leadership/handover.h"
 #include "control/leadership/hybrid_clock.h"
 #include "control/leadership/message.h"
 
@@ -73,7 +73,7 @@ class Candidacy {
     // Reports the service's health, which starts as false. An unhealthy member does not campaign, and an
     // unhealthy leader begins a handover of this `kind`. Pass kPlanned if the service still works, but an
     // operator or a wrapper withdraws it.
-    void set_healthy(bool healthy, Instant now, HandOver kind = HandOver::kUrgent);
+    void set_healthy(bool healthy, Instant now, Handover kind = Handover::kUrgent);
 
     // Pass false to keep this process from campaigning, because another member should lead. A process starts
     // as eligible. The value affects neither a running term nor state().
@@ -84,7 +84,7 @@ class Candidacy {
 
     // Begins a handover, after which this process does not campaign for one second. Returns false if this
     // process does not lead.
-    bool transfer(Instant now, HandOver kind = HandOver::kPlanned);
+    bool transfer(Instant now, Handover kind = Handover::kPlanned);
 
     // Cancels the handover that transfer() began, so the term continues. Returns false and changes nothing
     // unless a planned transfer is the handover's only reason.
@@ -108,7 +108,7 @@ class Candidacy {
     State state() const;
 
     // Has a value exactly in kReleasing. A handover may become more urgent, but never less.
-    std::optional<HandOver> hand_over() const { return hand_over_; }
+    std::optional<Handover> handover() const { return handover_; }
 
     // True if this process is healthy and not draining. It may still be ineligible, or pause
     // after a transfer.
@@ -154,9 +154,9 @@ class Candidacy {
     Instant next_round_at_{};
 
   private:
-    void step_down(HandOver kind);
+    void step_down(Handover kind);
 
-    std::optional<HandOver> hand_over_;
+    std::optional<Handover> handover_;
     bool transferring_ = false;
 };
 

@@ -87,7 +87,7 @@ void Node::close(std::function<void()> done) {
     loop_.cancel(lease_expiry_timer_);
     loop_.cancel(housekeeping_timer_);
     loop_.cancel(watch_progress_timer_);
-    loop_.cancel(hand_over_deadline_);
+    loop_.cancel(handover_deadline_);
     loop_.cancel(removal_timer_);
 
     for (const std::uint64_t sequence : requests_.all())
@@ -188,7 +188,7 @@ void Node::check_disk() {
             "of control.data",
             leads() ? " and is handing over leadership" : "");
     if (lagged && !disk_lags_) log_info("this node's disk has caught up");
-    if (disk_lags_ && leads() && !on_handed_over_) hand_over([] {});
+    if (disk_lags_ && leads() && !on_handed_over_) handover([] {});
 }
 
 void Node::schedule_timers() {

@@ -144,7 +144,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     // Transfers leadership to the connected voter with the longest log. Calls `done` when this node no
     // longer leads, or after an election timeout. Calls `done` at once if this node does not lead or has
     // no such voter.
-    void hand_over(std::function<void()> done);
+    void handover(std::function<void()> done);
 
     // Asks this voter to lead. core().leader() shows later whether it does.
     void transfer_to(raft::NodeId voter) { step(raft::TransferLeadership{voter}); }
@@ -301,7 +301,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void tell_if_removed(raft::NodeId from);
     void on_removed();
     void promote_caught_up_learner();
-    void on_hand_over_deadline();
+    void on_handover_deadline();
     void stop_after_removal();
 
     NodeLoop& loop_;
@@ -379,7 +379,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     MemberTimer<&Node::expire_leases> lease_expiry_timer_{*this};
     MemberTimer<&Node::on_housekeeping> housekeeping_timer_{*this};
     MemberTimer<&Node::notify_watch_progress> watch_progress_timer_{*this};
-    MemberTimer<&Node::on_hand_over_deadline> hand_over_deadline_{*this};
+    MemberTimer<&Node::on_handover_deadline> handover_deadline_{*this};
     MemberTimer<&Node::stop_after_removal> removal_timer_{*this};
 
     // The storage is declared last, so that its threads stop before the members that they report

@@ -177,7 +177,7 @@ void Node::promote_caught_up_learner() {
     }
 }
 
-void Node::hand_over(std::function<void()> done) {
+void Node::handover(std::function<void()> done) {
     const raft::Progress* best = nullptr;
     for (const raft::Progress& peer : core_->peers()) {
         if (!members().voter(peer.id()) || !peers_->connected(peer.id())) continue;
@@ -190,11 +190,11 @@ void Node::hand_over(std::function<void()> done) {
 
     on_handed_over_ = std::move(done);
     log_info("handing over leadership to {}", peers_->status(best->id()).name);
-    loop_.schedule(hand_over_deadline_, settings_.election_timeout);
+    loop_.schedule(handover_deadline_, settings_.election_timeout);
     step(raft::TransferLeadership{best->id()});
 }
 
-void Node::on_hand_over_deadline() {
+void Node::on_handover_deadline() {
     const auto done = std::exchange(on_handed_over_, nullptr);
     if (done) done();
 }

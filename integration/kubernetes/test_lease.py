@@ -129,7 +129,7 @@ def test_a_renamed_copy_of_a_workload_neither_follows_nor_leads(replicas):
     assert blue.admin("/ready").status == 503
 
 
-def test_two_replicas_hand_over_without_a_failed_request(replicas):
+def test_two_replicas_handover_without_a_failed_request(replicas):
     first, second = replicas.pair()
     assert replicas.lease()["spec"]["leaseDurationSeconds"] == 15
     assert replicas.annotation("token") == str(token(first))

@@ -38,7 +38,7 @@ def key():
     return [("Idempotency-Key", fresh_key())]
 
 
-def await_hand_over(leader, group="ledger"):
+def await_handover(leader, group="ledger"):
     wait_until(lambda: f"{group}: this sidecar is handing over" in leader.log(None), DEADLINE,
                "the hand-over")
 
@@ -71,7 +71,7 @@ def hanging_leader(fields, drain_timeout="5m", idempotency=None, fail=hang, **ke
             with begin(follower, "/gated", body=b"payment", fields=fields) as client:
                 wait_until(lambda: leader.ledger.writes)
                 fail(leader)
-                await_hand_over(leader)
+                await_handover(leader)
                 yield leader, follower, client
 
 
@@ -135,7 +135,7 @@ def test_writes_without_keys_are_awaited_while_they_keep_finishing(fail):
         clients = [stack.enter_context(begin(follower, f"/sleep/{n / 4}")) for n in range(1, 21)]
         wait_until(lambda: len(leader.ledger.writes) == len(clients))
         fail(leader)
-        await_hand_over(leader)
+        await_handover(leader)
         assert {client.response().status for client in clients} == {200}
 
 
@@ -151,7 +151,7 @@ def stalled_group(control_plane=None, fail=hang):
                 fail(other)
             wait_until(lambda: may_lead(leader) == {leader.member})
             fail(leader)
-            await_hand_over(leader)
+            await_handover(leader)
             yield (leader, *others), client
 
 
@@ -207,7 +207,7 @@ def test_exec_stops_a_busy_program_only_after_its_payment():
         with group:
             leader = group.leader()
             with begin(leader, "/", fields=key()) as client:
-                await_hand_over(leader, "app")
+                await_handover(leader, "app")
                 clock.sleep(LONG)
                 (group.shared / "go").touch()
                 assert client.response().status == 200
@@ -224,7 +224,7 @@ def test_long_stop_timeout_does_not_shorten_the_drain(stopped):
         with begin(leader, "/") as client:
             wait_until((group.shared / "busy").exists)
             process.signal(signal.SIGTERM)
-            await_hand_over(leader, "app")
+            await_handover(leader, "app")
             clock.sleep(LONG)
             (group.shared / "go").touch()
             assert client.response().status == 200

@@ -169,7 +169,7 @@ def test_a_handover_does_not_wait_for_a_keyed_body_that_has_not_left(group, keep
 
 
 @pytest.mark.http1_only("the client speaks TLS itself")
-def test_members_hand_over_by_tls_and_do_not_wait_for_half_a_body_of_a_batch(keep):
+def test_members_handover_by_tls_and_do_not_wait_for_half_a_body_of_a_batch(keep):
     group = BusyGroup(drain_timeout="5m", hold=None)
     batched = route("batched", cluster="app", leader_guard="ledger", match={"path": "/batched"},
                     batch={"format": "json-array", "path": "/echo"})

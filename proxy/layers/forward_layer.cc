@@ -9,7 +9,7 @@
 #include "base/http/service_field.h"
 #include "base/log.h"
 #include "base/member_timer.h"
-#include "control/leadership/hand_over.h"
+#include "control/leadership/handover.h"
 #include "proxy/layers/relay.h"
 #include "proxy/request/call_hooks.h"
 #include "proxy/request/members.h"

@@ -10,12 +10,12 @@
 
 namespace outrider::proxy {
 
-using leadership::HandOver;
+using leadership::Handover;
 
 namespace {
 
 // A handover checks its progress this often.
-constexpr Duration kHandOverCheckInterval = std::chrono::milliseconds(5);
+constexpr Duration kHandoverCheckInterval = std::chrono::milliseconds(5);
 
 // The loop's clock may stop while the machine is suspended, so the timer never waits longer than this.
 constexpr Duration kWakeupDelayMax = std::chrono::seconds(1);
@@ -119,13 +119,13 @@ void Leadership::Group::schedule_wakeup(Instant now) {
         {candidacy().wake_at(), publisher_.wake_at(), transfers_.wake_at(), succession_.decision().wake_at});
     if (standby_) at = std::min(at, standby_->program().wake_at());
     if (drain_by_) at = std::min(at, *drain_by_);
-    if (handing_over()) at = std::min(at, now + kHandOverCheckInterval);
+    if (handing_over()) at = std::min(at, now + kHandoverCheckInterval);
     owner_.loop_.schedule(*this, std::clamp(at - now, Duration(0), kWakeupDelayMax));
 }
 
 void Leadership::Group::on_timeout(Instant) {
     const Instant now = uv::read_boot_clock();
-    if (handing_over()) advance_hand_over(now);
+    if (handing_over()) advance_handover(now);
     publisher_.on_time(handing_over(), now);
     if (now >= candidacy().wake_at()) candidacy().on_time(now, owner_.loop_.wall());
     advance();
@@ -158,10 +158,10 @@ void Leadership::Group::report_health(Instant now) {
     // first.
     const bool may_finish =
         program_fit || standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
-    HandOver kind = may_finish ? HandOver::kUnhealthy : HandOver::kUrgent;
+    Handover kind = may_finish ? Handover::kUnhealthy : Handover::kUrgent;
     // A service that shuts down together with its sidecar fails its health checks, but still finishes its
     // requests. A handover during a drain therefore counts as planned.
-    if (fit || (owner_.draining_ && !standby_)) kind = HandOver::kPlanned;
+    if (fit || (owner_.draining_ && !standby_)) kind = Handover::kPlanned;
     const bool leaving = (standby_ && standby_->program().leaving()) || only_votes();
     candidacy().set_healthy(fit && !leaving, now, kind);
 }
@@ -209,7 +209,7 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
     // A member that has just started will vote soon, unless its settings differ from the others'.
     const bool joins = backend_->waits_for().empty() || backend_->problem().empty();
     const bool withdrawn = transfers_.failed() && !transfers_.may_campaign();
-    const bool refusable = candidacy().hand_over() == HandOver::kPlanned && candidacy().wants_to_lead();
+    const bool refusable = candidacy().handover() == Handover::kPlanned && candidacy().wants_to_lead();
 
     const SuccessionRunner::Decision& decision =
         succession_.step({.others = backend_->statuses(),
@@ -219,7 +219,7 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
                           .leads = candidacy().own_term(now).has_value(),
                           .wants_to_lead = candidacy().wants_to_lead() && joins && !withdrawn,
                           .forced = transfers_.forced(),
-                          .hand_over = candidacy().hand_over(),
+                          .handover = candidacy().handover(),
                           .quiesced = !gate_.admits() && leader_state_->in_flight() == 0,
                           .transfer = refusable ? transfers_.accepted() : std::nullopt},
                          now);
@@ -284,7 +284,7 @@ void Leadership::Group::advance_drain(Instant now) {
 
 void Leadership::Group::step_down_after_loss(Instant now) {
     const leadership::Token term = leader_state_->term()->token;
-    candidacy().transfer(now, HandOver::kUrgent);
+    candidacy().transfer(now, Handover::kUrgent);
 
     // Report lost writes only once per term.
     if (term == loss_term_) return;
@@ -344,7 +344,7 @@ void Leadership::Group::refuse_transfer(const std::string& reason, Instant now) 
 
 void Leadership::Group::step_down_for(const std::string& successor) {
     const Instant now = uv::read_boot_clock();
-    const bool began = candidacy().transfer(now, HandOver::kUrgent);
+    const bool began = candidacy().transfer(now, Handover::kUrgent);
     // A partition has no statuses, and the placement chooses its successor.
     if (began && backend_->has_statuses()) transfers_.name_successor(successor, candidacy().own_term(now)->token);
     advance();
@@ -352,9 +352,9 @@ void Leadership::Group::step_down_for(const std::string& successor) {
 
 // 5. Finishing a handover
 
-void Leadership::Group::advance_hand_over(Instant now) {
+void Leadership::Group::advance_handover(Instant now) {
     if (leader_state_->in_flight() != 0) {
-        const bool stuck = gate_.wait_for_requests(*candidacy().hand_over(), limits_, write_grace(), now);
+        const bool stuck = gate_.wait_for_requests(*candidacy().handover(), limits_, write_grace(), now);
         if (stuck && stop_program_if_due(now)) candidacy().on_stuck(now);
         return;
     }

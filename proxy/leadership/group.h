@@ -117,7 +117,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // Calls a transfer off, and tells the operator why. Does nothing if the handover also has another cause.
     void refuse_transfer(const std::string& reason, Instant now);
 
-    void advance_hand_over(Instant now);
+    void advance_handover(Instant now);
     leadership::RequestWait::WriteGrace write_grace() const;
 
     // Stops the program once the time granted by reserve() is over. Returns true once no job or program of
@@ -131,7 +131,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     const std::string name_;  // the group or its partition
     const std::string self_;
     const bool routed_;
-    leadership::HandOverLimits limits_;
+    leadership::HandoverLimits limits_;
     const std::shared_ptr<LeaderState> leader_state_;
     TermGate gate_;
     LeaderPublisher publisher_;

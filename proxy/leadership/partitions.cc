@@ -15,7 +15,7 @@ namespace {
 using namespace std::chrono_literals;
 namespace v3 = client::v3;
 
-constexpr Duration kHandOverPoll = 20ms;  // while handovers are pending
+constexpr Duration kHandoverPoll = 20ms;  // while handovers are pending
 constexpr Duration kIdlePoll = 1s;        // otherwise
 
 }  // namespace
@@ -152,7 +152,7 @@ void Partitions::place() {
         placed_here_[i] = !placed.empty() && members[placed[i]] == settings_.self;
         candidates_[i]->set_takeover_delay(placed_here_[i] ? Duration(0) : delay);
     }
-    control_.loop().schedule(rebalance_timer_, kHandOverPoll);
+    control_.loop().schedule(rebalance_timer_, kHandoverPoll);
 }
 
 bool Partitions::is_in_placement() const {
@@ -176,13 +176,13 @@ void Partitions::compare_stores() {
 void Partitions::rebalance() {
     compare_stores();
     roster_->set_status(own_status());
-    const bool hand_over_pending = hand_over_next();
-    control_.loop().schedule(rebalance_timer_, hand_over_pending ? kHandOverPoll : kIdlePoll);
+    const bool handover_pending = handover_next();
+    control_.loop().schedule(rebalance_timer_, handover_pending ? kHandoverPoll : kIdlePoll);
 }
 
 // Begins to hand over one partition that is placed on another member, unless a handover is in progress.
 // Returns false if nothing is left to hand over.
-bool Partitions::hand_over_next() {
+bool Partitions::handover_next() {
     if (members_.empty() || (!is_in_placement() && !failed_ && !reach_.ineligible && !ineligible_for_store_))
         return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),

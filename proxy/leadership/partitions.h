@@ -87,7 +87,7 @@ class Partitions final {
     // Returns true if this member is among those over which the partitions are spread.
     bool is_in_placement() const;
     void place();
-    bool hand_over_next();
+    bool handover_next();
 
     client::Client& control_;
     const StoreWatch& stores_;

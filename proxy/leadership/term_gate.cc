@@ -8,7 +8,7 @@
 namespace outrider::proxy {
 
 void TermGate::update(leadership::Candidacy& candidacy, bool program_serves,
-                      const leadership::HandOverLimits& limits, Instant now) {
+                      const leadership::HandoverLimits& limits, Instant now) {
     step_down_if_outdated(candidacy, now);
 
     std::optional<leadership::Leader> own_term = candidacy.own_term(now);
@@ -17,7 +17,7 @@ void TermGate::update(leadership::Candidacy& candidacy, bool program_serves,
     // A term that is handed over before it has opened never admits a request.
     if (!open && !term_opened_) own_term.reset();
     if (own_term) state_.open(own_term->token, own_term->until);
-    publish_hand_over(candidacy.hand_over(), limits.planned_time_max(), now);
+    publish_handover(candidacy.handover(), limits.planned_time_max(), now);
 
     if (open && !admits_) {
         state_.admit();
@@ -51,11 +51,11 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
 // Tells waiting requests whether the handover is planned. It counts as planned unless it began as an urgent
 // one or follows a failed start. Without the second exception, a program that fails to start on every member
 // would keep those requests waiting.
-void TermGate::publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max,
+void TermGate::publish_handover(std::optional<leadership::Handover> handover, Duration time_max,
                                  Instant now) {
-    if (!hand_over) planned_until_.reset();
-    const bool planned = hand_over == leadership::HandOver::kPlanned ||
-                         (hand_over == leadership::HandOver::kUnhealthy && term_opened_);
+    if (!handover) planned_until_.reset();
+    const bool planned = handover == leadership::Handover::kPlanned ||
+                         (handover == leadership::Handover::kUnhealthy && term_opened_);
     if (planned && !planned_until_) planned_until_ = now + time_max;
     state_.set_hands_over(planned_until_ && now < *planned_until_);
 }
@@ -67,7 +67,7 @@ bool TermGate::reserve(const leadership::Candidacy& candidacy, Duration time, In
     return true;
 }
 
-bool TermGate::wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits,
+bool TermGate::wait_for_requests(leadership::Handover kind, const leadership::HandoverLimits& limits,
                                  leadership::RequestWait::WriteGrace write_grace, Instant now) {
     using Step = leadership::RequestWait::Step;
     require(state_.term() != nullptr, "requests in flight belong to a term");

@@ -30,7 +30,7 @@ class TermGate {
     // opens only once `program_serves` is true, which a cold standby delays. If the service knows a higher
     // token than the term's, the candidacy begins an urgent handover.
     void update(leadership::Candidacy& candidacy, bool program_serves,
-                const leadership::HandOverLimits& limits, Instant now);
+                const leadership::HandoverLimits& limits, Instant now);
 
     // True while the workers admit new requests.
     bool admits() const { return admits_; }
@@ -42,7 +42,7 @@ class TermGate {
 
     // Call it often while a handover has requests in flight. It aborts the requests when their time is over.
     // Returns true if a request has survived the abort, so that the lease must be left to expire.
-    bool wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits,
+    bool wait_for_requests(leadership::Handover kind, const leadership::HandoverLimits& limits,
                            leadership::RequestWait::WriteGrace write_grace, Instant now);
 
     // Counts how often this member has "led", "released" and "lost".
@@ -51,7 +51,7 @@ class TermGate {
   private:
     // Gives up the term if the service has seen a higher fencing token.
     void step_down_if_outdated(leadership::Candidacy& candidacy, Instant now);
-    void publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max, Instant now);
+    void publish_handover(std::optional<leadership::Handover> handover, Duration time_max, Instant now);
 
     LeaderState& state_;
     const std::function<void(AbortScope)> abort_requests_;

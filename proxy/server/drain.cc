@@ -15,7 +15,7 @@ namespace {
 constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
 // Requests that waited for the next leader get at least this long to finish, even if the handover used up the
 // drain timeout.
-constexpr Duration kAfterHandOverMin = std::chrono::seconds(3);
+constexpr Duration kAfterHandoverMin = std::chrono::seconds(3);
 // The holder of a Lease waits at least this long for a successor, because that takes two writes.
 constexpr Duration kSuccessorWaitMin = std::chrono::seconds(1);
 constexpr Duration kStreamGrace = std::chrono::seconds(1);
@@ -25,7 +25,7 @@ constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
 void Drain::start(Scope scope, const config::DrainSettings& settings, uv::SocketOrigin origin,
                   Leadership& leadership) {
     require(!started(), "a sidecar drains once");
-    phase_ = Phase::kHandOver;
+    phase_ = Phase::kHandover;
     scope_ = scope;
     timeout_ = settings.timeout;
     ends_streams_ = origin == uv::SocketOrigin::kInherited;
@@ -41,7 +41,7 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
     const Duration lead_max = successor_wait + kLeaderDelayMin;
     leadership.drain(lead_max, [this, began = loop_.now(), planned_delay, delay_min, leads] {
         handed_over_ = true;
-        if (phase_ != Phase::kHandOver) return;
+        if (phase_ != Phase::kHandover) return;
         loop_.cancel(successor_deadline_);
 
         // The time spent on the handover is deducted from the delay first, and then from the timeout.
@@ -49,7 +49,7 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
             leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
         const Duration delay = std::max(planned_delay - spent, delay_min);
         const Duration overrun = spent + delay - planned_delay;
-        timeout_ = std::max(timeout_ - overrun, std::min(timeout_, kAfterHandOverMin));
+        timeout_ = std::max(timeout_ - overrun, std::min(timeout_, kAfterHandoverMin));
         phase_ = Phase::kDelay;
         log_info("draining: no longer ready, {}listeners close in {}",
                  scope_ == Scope::kInbound ? "inbound " : "", to_string(delay));

@@ -80,7 +80,7 @@ class Drain final {
     bool ends_process() const { return started() && scope_ == Scope::kAll; }
 
   private:
-    enum class Phase : std::uint8_t { kServing, kHandOver, kDelay, kOutgoingOnly, kClosing, kDone };
+    enum class Phase : std::uint8_t { kServing, kHandover, kDelay, kOutgoingOnly, kClosing, kDone };
     void on_successor_deadline(Instant now);
     void on_delay_over(Instant now);
     void poll_load(Instant now);

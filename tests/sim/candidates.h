@@ -22,7 +22,7 @@
 #include "base/random.h"
 #include "control/leadership/candidacy.h"
 #include "tests/base/draw.h"
-#include "tests/sim/hand_over_rules.h"
+#include "tests/sim/handover_rules.h"
 #include "tests/sim/runner.h"
 
 namespace outrider::sim {
@@ -93,7 +93,7 @@ class Candidates {
     };
     struct Member {
         std::unique_ptr<Process> process;    // null while down
-        std::optional<HandOverRules> rules;  // only with has_statuses_
+        std::optional<HandoverRules> rules;  // only with has_statuses_
 
         // Counts the starts of the member's process.
         std::uint64_t incarnation = 0;
@@ -270,7 +270,7 @@ class Candidates {
     // The highest Member::delay and Member::disk that any member may have.
     Duration delay_{}, disk_{};
 
-    // True if the members exchange statuses, and so follow HandOverRules.
+    // True if the members exchange statuses, and so follow HandoverRules.
     bool has_statuses_ = false;
 
     // True if the services report positions.
@@ -374,7 +374,7 @@ class Candidates {
             if (!member.lags) member.applied = std::max(member.applied, newest_);
             if (!runs(member)) continue;
             const auto known = member.process->leader(local(member));
-            if (leads && i == leader && !member.process->hand_over()) {
+            if (leads && i == leader && !member.process->handover()) {
                 member.applied = {member.token, member.applied.number + 1};
                 newest_ = std::max(newest_, member.applied);
             } else if (leads && i != leader && known && known->token == members_[leader].token &&
@@ -395,7 +395,7 @@ class Candidates {
         if (stuck) {
             member.process->on_stuck(local(member));
         } else if (member.rules) {
-            member.rules->quiesced = member.process->hand_over().has_value();
+            member.rules->quiesced = member.process->handover().has_value();
         } else {
             member.process->on_quiesced(local(member));
         }

@@ -227,7 +227,7 @@ void Cluster::transfer() {
     const auto leader = some_leader();
     if (!leader || nodes_[*leader].paused_until > now_) return;
     if (trace_) note(*leader, "is told to hand over");
-    run(*leader, [](node::Node& node) { node.hand_over([] {}); });
+    run(*leader, [](node::Node& node) { node.handover([] {}); });
 }
 
 // Proposes no-op commands without a client. They lengthen the leader's log even if it cannot reach a

@@ -101,14 +101,14 @@ class Progress : public Candidates<Process> {
     // A random member requests a transfer to a named member. Then failed members must step down, unless all
     // members have failed.
     void check_transfers() {
-        const Duration hand_over_max = 1s + 10 * (delay_ + disk_) + election_max();
+        const Duration handover_max = 1s + 10 * (delay_ + disk_) + election_max();
         const std::size_t to = random_.below(members_.size()), requester = random_.below(members_.size());
         if (summary_.violation) return;
         note(requester, "requests a transfer to '%s'", name(to).c_str());
         Member& asked = members_[requester];
         asked.rules->request({.to = name(to), .force = false, .waits = true}, *asked.process, local(asked));
         settle(requester);
-        await_leader("after a transfer, the group", hand_over_max);
+        await_leader("after a transfer, the group", handover_max);
         if (const auto& result = asked.rules->result; !result || !result->failure.empty())
             fail("a transfer failed: " + (result ? result->failure : "it has no result"));
         if (members_[to].open_until <= now_) fail("the named successor does not lead");
@@ -116,7 +116,7 @@ class Progress : public Candidates<Process> {
         const std::size_t spared = (to + 1) % members_.size();
         for (std::size_t i = 0; i < members_.size(); ++i)
             set_failed(i, i != spared);
-        await_leader("with failed members, the group", 1s + hand_over_max);
+        await_leader("with failed members, the group", 1s + handover_max);
         if (members_[spared].open_until <= now_) fail("a failed member leads, although another one may");
         set_failed(spared, /*failed=*/true);
         expect_same_leader("a group of failed members");
@@ -142,7 +142,7 @@ class Progress : public Candidates<Process> {
             await_leader("with stale replicas, the group", 3s + 10 * (delay_ + disk_) + election_max());
             if (!one_catches_up && agreed_token() != token && corrected_by_ < began)
                 fail("a refused transfer ended the lead");
-            if (members_[first].process->hand_over()) fail("writes do not resume after a transfer");
+            if (members_[first].process->handover()) fail("writes do not resume after a transfer");
         }
         for (Member& member : members_)
             member.lags = false;

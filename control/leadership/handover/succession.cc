@@ -51,8 +51,8 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
         if (input.leader != leader_) end_inquiry();
     }
     leader_ = input.leader;
-    if (!input.hand_over) hand_over_from_.reset();
-    if (input.hand_over && !hand_over_from_) hand_over_from_ = reported_.highest;
+    if (!input.handover) handover_from_.reset();
+    if (input.handover && !handover_from_) handover_from_ = reported_.highest;
 
     if (input.leads) {
         lead(input, now, out);
@@ -96,7 +96,7 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
     // If health checks carry no position, a follower cannot prove that it is keeping up, so no position is
     // required. The required position does not advance during a handover. Otherwise, if a drain timed out
     // waiting for a successor, no member could campaign afterward.
-    if (!input.hand_over || heard_.leader != term_)
+    if (!input.handover || heard_.leader != term_)
         on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
 
@@ -107,8 +107,8 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
 
     if (last == Position{}) {
         out.releases = true;
-    } else if (input.hand_over && (input.quiesced || inquiry_)) {
-        hand_over(input, now, out);
+    } else if (input.handover && (input.quiesced || inquiry_)) {
+        handover(input, now, out);
     } else {
         end_inquiry();
         // The first write has given the service a position. Run an extra health check now, so that the
@@ -120,11 +120,11 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
     }
 }
 
-void Succession::hand_over(const Input& input, Instant now, Decision& out) {
+void Succession::handover(const Input& input, Instant now, Decision& out) {
     // If an unhealthy service has finished a write since the handover began, it is still alive and its
     // replicas can catch up. Otherwise the handover is urgent.
-    const bool stands_still = input.hand_over == HandOver::kUnhealthy && hand_over_from_ == reported_.highest;
-    const bool urgent = input.hand_over == HandOver::kUrgent || stands_still;
+    const bool stands_still = input.handover == Handover::kUnhealthy && handover_from_ == reported_.highest;
+    const bool urgent = input.handover == Handover::kUrgent || stands_still;
     const Duration wait =
         urgent ? kUrgentWait : std::clamp(settings_.max_staleness, kSuccessorWaitMin, kSuccessorWaitMax);
     // An aborted write may have taken effect, so the leader first asks its own service.

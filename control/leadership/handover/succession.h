@@ -22,7 +22,7 @@
 #include <utility>
 
 #include "base/time.h"
-#include "control/leadership/hand_over.h"
+#include "control/leadership/handover.h"
 #include "control/leadership/member_status.h"
 
 namespace outrider::leadership {
@@ -52,7 +52,7 @@ class Succession {
 
         // True while an operator forces this member to lead.
         bool forced = false;
-        std::optional<HandOver> hand_over{};  // see Candidacy::hand_over()
+        std::optional<Handover> handover{};  // see Candidacy::handover()
 
         // True if a handover has no request in flight. One step with this value is enough.
         bool quiesced = false;
@@ -130,7 +130,7 @@ class Succession {
     // These four fill `out` for one situation each: this member leads, it hands over, another member leads,
     // or no member leads.
     void lead(const Input& input, Instant now, Decision& out);
-    void hand_over(const Input& input, Instant now, Decision& out);
+    void handover(const Input& input, Instant now, Decision& out);
     void follow(const Input& input, Instant now, Decision& out);
     void campaign(const Input& input, Instant now, Decision& out);
     void begin_term(const Input& input, Instant now, Decision& out);
@@ -153,7 +153,7 @@ class Succession {
     std::deque<Sample> samples_;  // younger than max_staleness
 
     // Holds this leader's last position from the beginning of its handover.
-    std::optional<Position> hand_over_from_;
+    std::optional<Position> handover_from_;
 
     std::optional<Inquiry> inquiry_;
     std::optional<Position> position_;  // from the inquiry's latest check

@@ -32,7 +32,7 @@
 
 #include "base/random.h"
 #include "base/time.h"
-#include "control/leadership/hand_over.h"
+#include "control/leadership/handover.h"
 #include "control/leadership/member_status.h"
 
 namespace outrider::leadership {

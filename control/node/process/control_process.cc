@@ -252,7 +252,7 @@ void Process::on_signal(int signum) {
 void Process::stop() {
     stopping_ = true;
     log_info("SIGTERM: the node is stopping");
-    node_->hand_over([this] {
+    node_->handover([this] {
         loop_.after(kDrainTime, [this] {
             if (!node_stopping_) api_->kill();
             stop_node();

@@ -252,7 +252,7 @@ TEST(Election, ALeaderStepsDownWhenTheClocksProveThatItsTokenIsBehind) {
     EXPECT_EQ(group["a"].state(), State::kLeading);
     group.start("c");
     group.run(kLease / 3 + 1ms);
-    ASSERT_EQ(group["a"].hand_over(), HandOver::kUrgent);
+    ASSERT_EQ(group["a"].handover(), Handover::kUrgent);
     group["a"].on_quiesced(group.now);
     ASSERT_EQ(group.await_leader(30ms), "a");
     EXPECT_GT(time_of(group["a"].own_term(group.now)->token), group.now - 10ms);

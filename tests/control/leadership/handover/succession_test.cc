@@ -63,12 +63,12 @@ class Group {
         return writer.applied;
     }
     void transfer(const std::string& to = {}, bool force = false) {
-        hand_over = HandOver::kPlanned;
+        handover = Handover::kPlanned;
         request = {token, to, force};
         refusal.clear();
     }
-    void drain(HandOver kind = HandOver::kPlanned) {
-        hand_over = kind;
+    void drain(Handover kind = Handover::kPlanned) {
+        handover = kind;
         members.at(leader).healthy = false;
     }
     void run(Duration time) {
@@ -78,7 +78,7 @@ class Group {
     // Returns how long the handover and the election took, or `limit`.
     Duration settle(Duration limit = 20s) {
         const Instant began = now;
-        while (now < began + limit && (hand_over || leader.empty()))
+        while (now < began + limit && (handover || leader.empty()))
             tick();
         const Duration took = now - began;
         tick();
@@ -89,7 +89,7 @@ class Group {
     std::string leader, refusal;
     bool has_statuses = true;
     Token token = 100;
-    std::optional<HandOver> hand_over;
+    std::optional<Handover> handover;
     std::optional<TransferRequest> request;
     Instant now{100s};
 
@@ -106,14 +106,14 @@ class Group {
     }
     void end_term() {
         leader.clear();
-        hand_over.reset();
+        handover.reset();
         request.reset();
     }
     void step(const std::string& name, Member& member, const MemberStatuses& all) {
         if (member.responds && member.checking) member.core.on_checked(check(member), now);
         member.checking = member.checking && !member.responds;
         const bool leads = name == leader;
-        if (!leader.empty() && !hand_over && !leads && member.connected && member.polls) {
+        if (!leader.empty() && !handover && !leads && member.connected && member.polls) {
             const ReportedPositions& theirs = members.at(leader).reported;
             if (known_token_ == token)
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
@@ -122,7 +122,7 @@ class Group {
         if (member.responds) {
             const bool check_is_due = !member.started || now.time_since_epoch() % 1s == 0s;
             member.started = true;
-            if (check_is_due && !hand_over) check(member);
+            if (check_is_due && !handover) check(member);
         }
         MemberStatuses others = member.connected && has_statuses ? all : MemberStatuses{};
         others.erase(name);
@@ -132,7 +132,7 @@ class Group {
                                             .leads = leads,
                                             .wants_to_lead = member.healthy,
                                             .forced = member.forced,
-                                            .hand_over = leads ? hand_over : std::nullopt,
+                                            .handover = leads ? handover : std::nullopt,
                                             .quiesced = leads,
                                             .transfer = leads ? request : std::nullopt,
                                             .reported = member.reported},
@@ -164,13 +164,13 @@ class Group {
         if (leader.empty() && !candidates.empty()) {
             leader = candidates[random_.next() % candidates.size()];
             ++token;
-        } else if (hand_over && members.at(leader).decision.releases) {
+        } else if (handover && members.at(leader).decision.releases) {
             ineligible_ = leader;
             ineligible_until_ = now + 1s;
             end_term();
-        } else if (hand_over && !members.at(leader).decision.refusal.empty()) {
+        } else if (handover && !members.at(leader).decision.refusal.empty()) {
             refusal = members.at(leader).decision.refusal;
-            hand_over.reset();
+            handover.reset();
             request.reset();
         }
     }
@@ -327,13 +327,13 @@ TEST(Succession, ReturnsToTheFormerLeaderWhenItsSuccessorFails) {
 }
 
 TEST(Succession, TimedOutDrainPicksTheMostAdvancedMemberAndReportsAGap) {
-    for (const HandOver kind : {HandOver::kPlanned, HandOver::kUnhealthy, HandOver::kUrgent}) {
+    for (const Handover kind : {Handover::kPlanned, Handover::kUnhealthy, Handover::kUrgent}) {
         Group group = written();
         const Position has = write_without(group, {"b"});
         const Position last = write_without(group, {"c"});
         group.run(kStaleness / 2);
         group.drain(kind);
-        const Duration wait = (kind == HandOver::kPlanned ? kStaleness : kUrgentWait) + kLease / 10;
+        const Duration wait = (kind == Handover::kPlanned ? kStaleness : kUrgentWait) + kLease / 10;
         const Duration took = group.settle();
         EXPECT_TRUE(took >= wait && took < wait + 50ms);
         ASSERT_EQ(group.leader, "c");
@@ -346,7 +346,7 @@ TEST(Succession, TimedOutDrainPicksTheMostAdvancedMemberAndReportsAGap) {
 TEST(Succession, AnUnhealthyLeaderThatStillFinishesAWriteAwaitsItsReplicasAsInADrain) {
     Group group = written();
     write_without(group, {"b", "c"});
-    group.drain(HandOver::kUnhealthy);
+    group.drain(Handover::kUnhealthy);
     group.run(50ms);
     const Position last = group.write();
     group.run(kStaleness - 100ms);
@@ -499,7 +499,7 @@ TEST(Succession, ARestoreFromABackupNeedsForceOnce) {
     group.run(3 * kStaleness);
     for (auto& [name, member] : group.members)
         member.applied = {100, 1};
-    group.drain(HandOver::kUrgent);
+    group.drain(Handover::kUrgent);
     EXPECT_EQ(group.settle(), 20s);
     group["a"].healthy = group["a"].forced = true;
     group.settle();

@@ -30,7 +30,7 @@ struct Group {
     std::string leader = "a";
     Token token = 7, last_token = 7;
     bool hands_over = false;
-    int hand_overs = 0;
+    int handovers = 0;
 
     Group() {
         for (const std::string name : {"a", "b", "c"})
@@ -62,7 +62,7 @@ struct Group {
         Member& member = members.at(name);
         const Transfers::Decision decision = member.transfers.step(input(name, others), now);
         EXPECT_GT(member.transfers.wake_at(), now);
-        if (decision.hands_over) hands_over = true, ++hand_overs;
+        if (decision.hands_over) hands_over = true, ++handovers;
         member.invited |= decision.campaigns;
         if (decision.result) member.result = decision.result;
         if (!decision.warning.empty()) member.warnings.push_back(decision.warning);
@@ -107,7 +107,7 @@ TEST(Transfers, OnlyTransferTargetCampaigns) {
         Group group;
         group.request(at, "c");
         group.run(100ms);
-        ASSERT_EQ(group.hand_overs, 1) << at;
+        ASSERT_EQ(group.handovers, 1) << at;
         EXPECT_EQ(group["a"].transfers.accepted()->to, "c");
         EXPECT_TRUE(group["c"].invited);
         group.run(30s);  // requests finish
@@ -120,7 +120,7 @@ TEST(Transfers, OnlyTransferTargetCampaigns) {
         EXPECT_EQ(group[at].result->leader, "c");
         EXPECT_EQ(group.succession_status(), "abc");
         group.run(10s);
-        EXPECT_EQ(group.hand_overs, 1);
+        EXPECT_EQ(group.handovers, 1);
         EXPECT_FALSE(group["a"].status.reply || group[at].status.transfer || group["c"].status.confirms);
     }
 }
@@ -128,7 +128,7 @@ TEST(Transfers, OnlyTransferTargetCampaigns) {
 TEST(Transfers, UntargetedTransferStartsAtOnceAndAllCampaign) {
     Group group;
     group.request("a", "", false, false);
-    EXPECT_EQ(group.hand_overs, 1);
+    EXPECT_EQ(group.handovers, 1);
     EXPECT_EQ(group.failure("a"), "");
     EXPECT_TRUE(group["a"].transfers.may_release(group.now));
     group.run(100ms);
@@ -140,7 +140,7 @@ TEST(Transfers, ATransferToTheLeaderChangesNothing) {
     group.request("b", "a");
     EXPECT_EQ(group.failure("b"), "");
     group.run(1s);
-    EXPECT_EQ(group.hand_overs, 0);
+    EXPECT_EQ(group.handovers, 0);
 }
 
 TEST(Transfers, UnfitTargetsAreRefusedBeforeAnyHandover) {
@@ -149,7 +149,7 @@ TEST(Transfers, UnfitTargetsAreRefusedBeforeAnyHandover) {
         harm(group);
         group.request("b", to, true);
         group.run(3s);
-        EXPECT_EQ(group.hand_overs, 0);
+        EXPECT_EQ(group.handovers, 0);
         return group.failure("b");
     };
     EXPECT_TRUE(refusal("x", [](Group&) {
@@ -200,7 +200,7 @@ TEST(Transfers, ResumedLeaderIgnoresACanceledRequest) {
     group.step("a", late);
     group["a"].frozen = false;
     group.run(10s);
-    EXPECT_EQ(group.hand_overs, 0);
+    EXPECT_EQ(group.handovers, 0);
 }
 
 TEST(Transfers, ALateRefusalReachesTheRequesterAndTheRequestDoesNotFireAgain) {
@@ -215,7 +215,7 @@ TEST(Transfers, ALateRefusalReachesTheRequesterAndTheRequestDoesNotFireAgain) {
     EXPECT_EQ(group.succession_status(), "abc");
     group.step("a", late);
     EXPECT_FALSE(group["a"].status.reply);
-    EXPECT_EQ(group.hand_overs, 1);
+    EXPECT_EQ(group.handovers, 1);
 }
 
 TEST(Transfers, ARequestDoesNotApplyToTheNextTerm) {
@@ -225,7 +225,7 @@ TEST(Transfers, ARequestDoesNotApplyToTheNextTerm) {
     group.elect("c");
     group.run(5s);
     EXPECT_FALSE(group["c"].status.reply);
-    EXPECT_EQ(group.hand_overs, 0);
+    EXPECT_EQ(group.handovers, 0);
 }
 
 TEST(Transfers, OnlyOneOfTwoConcurrentRequestsRuns) {
@@ -237,7 +237,7 @@ TEST(Transfers, OnlyOneOfTwoConcurrentRequestsRuns) {
     EXPECT_TRUE(group.failure("a").starts_with("a handover is in progress"));
     group.elect("b");
     group.run(5s);
-    EXPECT_EQ(group.hand_overs, 1);
+    EXPECT_EQ(group.handovers, 1);
     EXPECT_EQ(group.failure("b"), "");
     EXPECT_EQ(group.failure("c"), "c did not take over; b is the leader");
 }
@@ -274,7 +274,7 @@ TEST(Transfers, AFailedLeaderHandsOverAndCampaignsOnlyAsTheLastResort) {
     Group group;
     group["a"].transfers.set_failed(true);
     group.run(50ms);
-    EXPECT_EQ(group.hand_overs, 1);
+    EXPECT_EQ(group.handovers, 1);
     group.elect("");
     group.run(4s);
     EXPECT_EQ(group.succession_status(), "bc");
@@ -295,11 +295,11 @@ TEST(Transfers, IfAllAreFailedTheLeaderStaysUntilOneIsBack) {
     group.run(20ms);
     group["a"].transfers.set_failed(true);
     group.run(10s);
-    EXPECT_EQ(group.hand_overs, 0);
+    EXPECT_EQ(group.handovers, 0);
     EXPECT_EQ(group.succession_status(), "abc");
     group["c"].transfers.set_failed(false);
     group.run(50ms);
-    EXPECT_EQ(group.hand_overs, 1);
+    EXPECT_EQ(group.handovers, 1);
     EXPECT_EQ(group.succession_status(), "c");
 }
 
@@ -409,7 +409,7 @@ TEST(Transfers, StaleStoreStatusDoesNotMoveLeadership) {
     group.run(100ms);
     group["c"].frozen = false;
     group.run(1min);
-    EXPECT_EQ(group.hand_overs, 0);
+    EXPECT_EQ(group.handovers, 0);
 }
 
 TEST(Transfers, AMemberWhoseStoreFailsGivesAHeadStartOnlyToABetterOne) {

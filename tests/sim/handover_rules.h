@@ -14,8 +14,8 @@
 
 namespace outrider::sim {
 
-struct HandOverRules {
-    HandOverRules(const leadership::Succession::Settings& settings, const std::vector<std::string>& others,
+struct HandoverRules {
+    HandoverRules(const leadership::Succession::Settings& settings, const std::vector<std::string>& others,
                   std::uint64_t seed)
         : transfers(settings.self, settings.lease, seed),
           succession(settings),
@@ -45,7 +45,7 @@ struct HandOverRules {
         if (!order.refusal.empty() && process.cancel_transfer()) transfers.refuse(order.refusal, now);
         process.set_may_campaign(order.may_campaign && transfers.may_campaign(), now);
         if (quiesced && order.releases && transfers.may_release(now)) process.on_quiesced(now);
-        quiesced = quiesced && process.hand_over();
+        quiesced = quiesced && process.handover();
         wake_at_ = order.checks || process.state() != before ? now : order.wake_at;
 
         leadership::MemberStatus status;
@@ -82,14 +82,14 @@ struct HandOverRules {
     }
     leadership::Succession::Decision compare_positions(const leadership::Candidacy& process, Instant now) {
         const std::optional<leadership::Leader> leader = process.leader(now);
-        const bool refusable = process.hand_over() == leadership::HandOver::kPlanned && process.wants_to_lead();
+        const bool refusable = process.handover() == leadership::Handover::kPlanned && process.wants_to_lead();
         return succession.step({.others = exchange.statuses(),
                                 .leader = leader ? leader->token : 0,
                                 .leader_until = leader ? leader->until : Instant::max(),
                                 .leads = process.own_term(now).has_value(),
                                 .wants_to_lead = process.wants_to_lead() && (!transfers.failed() || transfers.may_campaign()),
                                 .forced = transfers.forced(),
-                                .hand_over = process.hand_over(),
+                                .handover = process.handover(),
                                 .quiesced = quiesced,
                                 .transfer = refusable ? transfers.accepted() : std::nullopt,
                                 .reported = reported},

@@ -1,8 +1,8 @@
-#include "control/leadership/hand_over.h"
+#include "control/leadership/handover.h"
 
 #include <gtest/gtest.h>
 
-namespace outrider::leadership::hand_over_test {
+namespace outrider::leadership::handover_test {
 namespace {
 
 using namespace std::chrono_literals;
@@ -10,25 +10,25 @@ using Step = RequestWait::Step;
 
 constexpr Instant t0{1h};
 
-TEST(HandOverLimits, TheDefaultHoldCoversACrashOrAnUrgentStopAndThenAStart) {
-    EXPECT_EQ((HandOverLimits{.lease = 5s}.hold()), 7s);
-    EXPECT_EQ((HandOverLimits{.lease = 5s, .start_timeout = 60s, .stop_timeout = 2s}.hold()), 67s);
-    EXPECT_EQ((HandOverLimits{.lease = 5s, .start_timeout = 60s, .stop_timeout = 10s}.hold()), 73s);
-    EXPECT_EQ((HandOverLimits{.lease = 5s, .configured_hold = 1s, .start_timeout = 60s}.hold()), 1s);
+TEST(HandoverLimits, TheDefaultHoldCoversACrashOrAnUrgentStopAndThenAStart) {
+    EXPECT_EQ((HandoverLimits{.lease = 5s}.hold()), 7s);
+    EXPECT_EQ((HandoverLimits{.lease = 5s, .start_timeout = 60s, .stop_timeout = 2s}.hold()), 67s);
+    EXPECT_EQ((HandoverLimits{.lease = 5s, .start_timeout = 60s, .stop_timeout = 10s}.hold()), 73s);
+    EXPECT_EQ((HandoverLimits{.lease = 5s, .configured_hold = 1s, .start_timeout = 60s}.hold()), 1s);
 }
 
-TEST(HandOverLimits, ATransferAndAnUnhealthyLeaderWaitTheWholeDrainTimeout) {
+TEST(HandoverLimits, ATransferAndAnUnhealthyLeaderWaitTheWholeDrainTimeout) {
     for (const Duration stop : {10s, 25s, 60s}) {
-        const HandOverLimits limits{.drain_timeout = 25s, .stop_timeout = stop};
-        EXPECT_EQ(limits.request_wait(HandOver::kPlanned), 25s);
-        EXPECT_EQ(limits.request_wait(HandOver::kUnhealthy), 25s);
+        const HandoverLimits limits{.drain_timeout = 25s, .stop_timeout = stop};
+        EXPECT_EQ(limits.request_wait(Handover::kPlanned), 25s);
+        EXPECT_EQ(limits.request_wait(Handover::kUnhealthy), 25s);
     }
 }
 
-TEST(HandOverLimits, DrainTimeoutAndStopTimeoutAddUp) {
-    const HandOverLimits limits{.lease = 5s, .drain_timeout = 25s, .stop_timeout = 30s};
-    EXPECT_EQ(limits.request_wait(HandOver::kPlanned), 25s);
-    EXPECT_EQ(limits.request_wait(HandOver::kUrgent), 1s);
+TEST(HandoverLimits, DrainTimeoutAndStopTimeoutAddUp) {
+    const HandoverLimits limits{.lease = 5s, .drain_timeout = 25s, .stop_timeout = 30s};
+    EXPECT_EQ(limits.request_wait(Handover::kPlanned), 25s);
+    EXPECT_EQ(limits.request_wait(Handover::kUrgent), 1s);
     EXPECT_EQ(limits.planned_time_max(), 25s + 30s + kSuccessorWaitMax + 5s);
 }
 
@@ -58,7 +58,7 @@ TEST(RequestWait, AbortsBeforeItIsStuckEvenAfterAPause) {
 // Returns the time at which a handover aborts the remaining requests. Responses arrive twice a second for
 // `responds_for`, an idempotency key is at stake for `key_for`, and no member is eligible to lead for
 // `alone_for`.
-Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Duration interval = 0s,
+Duration abort_after(Handover kind, Duration responds_for, Duration key_for, Duration interval = 0s,
                      Duration alone_for = 0s) {
     RequestWait wait;
     for (Duration time{};; time += 100ms) {
@@ -74,31 +74,31 @@ Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Dur
 }
 
 TEST(RequestWait, AnUnhealthyLeaderWaitsOnlyForResponsesOrKeys) {
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s), 1s);
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 4s, 0s), 5s);
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 10s), 11s);
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 1h, 1h), 25s);
-    EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s), 25s);
-    EXPECT_EQ(abort_after(HandOver::kUrgent, 1h, 1h), 1s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 0s), 1s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 4s, 0s), 5s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 10s), 11s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 1h, 1h), 25s);
+    EXPECT_EQ(abort_after(Handover::kPlanned, 0s, 0s), 25s);
+    EXPECT_EQ(abort_after(Handover::kUrgent, 1h, 1h), 1s);
 }
 
 TEST(RequestWait, AnUnhealthyLeaderAbortsNothingWithinOneIntervalOfItsCheck) {
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s, 100ms), 1s);
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s, 2s), 2s);
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 1h, 30s), 30s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 0s, 100ms), 1s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 0s, 2s), 2s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 1h, 30s), 30s);
 }
 
 TEST(RequestWait, AnUnhealthyLeadersWaitBeginsOnceAMemberMayLead) {
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s, 2s, 40s), 42s);
-    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 1h, 2s, 40s), 65s);
-    EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s, 2s, 40s), 25s);
-    EXPECT_EQ(abort_after(HandOver::kUrgent, 0s, 0s, 2s, 40s), 1s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 0s, 2s, 40s), 42s);
+    EXPECT_EQ(abort_after(Handover::kUnhealthy, 0s, 1h, 2s, 40s), 65s);
+    EXPECT_EQ(abort_after(Handover::kPlanned, 0s, 0s, 2s, 40s), 25s);
+    EXPECT_EQ(abort_after(Handover::kUrgent, 0s, 0s, 2s, 40s), 1s);
 }
 
 TEST(RequestWait, ReadsAloneAreNotAwaitedForAnIntervalOfTheCheck) {
     RequestWait wait;
     const auto limit_at = [&wait](Instant now) {
-        return wait.limit_for(HandOver::kUnhealthy, {.drain_timeout = 25s}, {}, {.check_interval = 10s}, now);
+        return wait.limit_for(Handover::kUnhealthy, {.drain_timeout = 25s}, {}, {.check_interval = 10s}, now);
     };
     EXPECT_EQ(limit_at(t0), 25s);
     EXPECT_EQ(limit_at(t0 + 1s), 0s);
@@ -106,14 +106,14 @@ TEST(RequestWait, ReadsAloneAreNotAwaitedForAnIntervalOfTheCheck) {
 
 TEST(RequestWait, UnhealthyLeaderWithoutSuccessorWaitsOnlyForWrites) {
     RequestWait wait;
-    const auto limit_at = [&wait](Instant now, RequestWait::Requests requests, HandOver kind) {
+    const auto limit_at = [&wait](Instant now, RequestWait::Requests requests, Handover kind) {
         return wait.limit_for(kind, {.drain_timeout = 25s}, requests,
                               {.check_interval = 10s, .nobody_may_lead = true}, now);
     };
-    EXPECT_EQ(limit_at(t0, {.has_writes = true}, HandOver::kUnhealthy), 25s);
-    EXPECT_EQ(limit_at(t0 + 60s, {.has_writes = true}, HandOver::kUnhealthy), 25s);
-    EXPECT_EQ(limit_at(t0 + 61s, {}, HandOver::kUnhealthy), 0s);
-    EXPECT_EQ(limit_at(t0 + 61s, {}, HandOver::kPlanned), 25s);
+    EXPECT_EQ(limit_at(t0, {.has_writes = true}, Handover::kUnhealthy), 25s);
+    EXPECT_EQ(limit_at(t0 + 60s, {.has_writes = true}, Handover::kUnhealthy), 25s);
+    EXPECT_EQ(limit_at(t0 + 61s, {}, Handover::kUnhealthy), 0s);
+    EXPECT_EQ(limit_at(t0 + 61s, {}, Handover::kPlanned), 25s);
 }
 
 TEST(HoldClock, AddsUpTheWaitsUntilAPlannedHandover) {
@@ -130,4 +130,4 @@ TEST(HoldClock, AddsUpTheWaitsUntilAPlannedHandover) {
 }
 
 }  // namespace
-}  // namespace outrider::leadership::hand_over_test
+}  // namespace outrider::leadership::handover_test

@@ -12,7 +12,7 @@ namespace outrider::leadership {
 
 // A handover is the orderly end of a term: the leader admits no more requests, waits for those in flight, and
 // releases its lease. The kind decides how long the leader waits, from longest to shortest.
-enum class HandOver : std::uint8_t {
+enum class Handover : std::uint8_t {
     // The service works, so its requests may finish: a transfer, a drain, a partition's placement.
     kPlanned,
     // The service fails its checks. It may be dead, or only wait for its database. How a check fails does not
@@ -32,7 +32,7 @@ inline constexpr Duration kUrgentWait = std::chrono::seconds(1);
 inline constexpr Duration kSuccessorWaitMax = std::chrono::seconds(5);
 
 // Derives the time limits of one group from its settings.
-struct HandOverLimits {
+struct HandoverLimits {
     Duration lease{};
     // Holds the setting `hold`: how long a request may wait for a leader. With 0, hold() computes a default.
     Duration configured_hold{};
@@ -51,14 +51,14 @@ struct HandOverLimits {
 
     // Returns how long a handover waits for requests in flight. The program's stop timeout starts after this
     // wait, so a supervisor must allow for the sum of the two.
-    Duration request_wait(HandOver kind) const {
-        return kind == HandOver::kUrgent ? kUrgentWait : drain_timeout;
+    Duration request_wait(Handover kind) const {
+        return kind == Handover::kUrgent ? kUrgentWait : drain_timeout;
     }
 
     // Returns for how long a planned handover does not count against a request's `hold`. A handover that
     // lasts longer is stuck, for example on a program that hangs on its storage and survives SIGKILL.
     Duration planned_time_max() const {
-        return request_wait(HandOver::kPlanned) + kSuccessorWaitMax + lease + stop_timeout;
+        return request_wait(Handover::kPlanned) + kSuccessorWaitMax + lease + stop_timeout;
     }
 };
 
@@ -104,11 +104,11 @@ class RequestWait {
 
     // Returns the `limit` for step(). An unhealthy leader gives up after kUrgentWait without a response to a
     // write and without a key at stake, unless `patience` demands more.
-    Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, WriteGrace write_grace,
+    Duration limit_for(Handover kind, const HandoverLimits& limits, Requests requests, WriteGrace write_grace,
                        Instant now) {
         const bool responded = requests.write_responses != write_responses_;
         write_responses_ = requests.write_responses;
-        if (kind != HandOver::kUnhealthy) return limits.request_wait(kind);
+        if (kind != Handover::kUnhealthy) return limits.request_wait(kind);
 
         // `nobody_may_lead` extends the wait for writes, but not for reads. New writes are held for as long
         // as the handover lasts, so a single long poll would make them hang instead of failing after `hold`.
