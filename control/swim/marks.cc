@@ -12,22 +12,22 @@ namespace {
 constexpr Duration kKeptLonger = std::chrono::hours(1);
 
 // Returns true if the author of `later` knew `earlier`, or if both are the same mark.
-bool has_seen(const Mark& later, const Mark& earlier) {
-    const Mark::Version version = earlier.versions.front();
+bool has_seen(const EndpointMark& later, const EndpointMark& earlier) {
+    const EndpointMark::Version version = earlier.versions.front();
     return later.endpoint == earlier.endpoint &&
-           std::any_of(later.versions.begin(), later.versions.end(), [&](const Mark::Version& seen) {
+           std::any_of(later.versions.begin(), later.versions.end(), [&](const EndpointMark::Version& seen) {
                return seen.author == version.author && seen.count >= version.count;
            });
 }
 
 }  // namespace
 
-Mark Marks::successor(Mark mark) const {
+EndpointMark Marks::successor(EndpointMark mark) const {
     mark.kept_until = mark.until + kKeptLonger;
 
-    std::vector<Mark::Version> seen;     // the marks being replaced
-    std::vector<Mark::Version> history;  // what their authors had seen
-    for (const Mark& old : marks_) {
+    std::vector<EndpointMark::Version> seen;     // the marks being replaced
+    std::vector<EndpointMark::Version> history;  // what their authors had seen
+    for (const EndpointMark& old : marks_) {
         if (old.endpoint != mark.endpoint) continue;
         mark.kept_until = std::max(mark.kept_until, old.kept_until);
         seen.push_back(old.versions.front());
@@ -39,7 +39,7 @@ Mark Marks::successor(Mark mark) const {
     std::stable_sort(history.begin(), history.end(),
                      [](const auto& a, const auto& b) { return a.count > b.count; });
     seen.insert(seen.end(), history.begin(), history.end());
-    for (const Mark::Version& version : seen) {
+    for (const EndpointMark::Version& version : seen) {
         const bool has_author =
             std::any_of(mark.versions.begin(), mark.versions.end(),
                         [&](const auto& other) { return other.author == version.author; });
@@ -48,24 +48,24 @@ Mark Marks::successor(Mark mark) const {
     return mark;
 }
 
-bool Marks::take(const Mark& mark, Instant now) {
+bool Marks::take(const EndpointMark& mark, Instant now) {
     if (mark.kept_until <= now) return false;
-    if (std::any_of(marks_.begin(), marks_.end(), [&](const Mark& known) { return has_seen(known, mark); }))
+    if (std::any_of(marks_.begin(), marks_.end(), [&](const EndpointMark& known) { return has_seen(known, mark); }))
         return false;
 
-    std::erase_if(marks_, [&](const Mark& known) { return has_seen(mark, known); });
+    std::erase_if(marks_, [&](const EndpointMark& known) { return has_seen(mark, known); });
     if (marks_.size() == kMarksMax) return false;
     marks_.push_back(mark);
     return true;
 }
 
 void Marks::forget_old(Instant now) {
-    std::erase_if(marks_, [&](const Mark& mark) { return mark.kept_until <= now; });
+    std::erase_if(marks_, [&](const EndpointMark& mark) { return mark.kept_until <= now; });
 }
 
 std::vector<std::string> Marks::avoided(Instant now) const {
     std::set<std::pair<std::uint64_t, std::string_view>> by_age;
-    for (const Mark& mark : marks_) {
+    for (const EndpointMark& mark : marks_) {
         if (mark.avoid && now < mark.until) by_age.emplace(mark.versions.front().count, mark.endpoint);
     }
     std::vector<std::string> out;
@@ -76,7 +76,7 @@ std::vector<std::string> Marks::avoided(Instant now) const {
 
 std::uint64_t Marks::digest() const {
     std::uint64_t out = 0;
-    for (const Mark& mark : marks_)
+    for (const EndpointMark& mark : marks_)
         out ^= mix64(mark.versions.front().author + mark.versions.front().count);
     return out;
 }

@@ -22,16 +22,16 @@ class Marks {
   public:
     // Returns `mark` with the version vector and `kept_until` that make it replace all held marks of its
     // endpoint. `mark.versions` must hold only the mark's own version. The result is not stored.
-    Mark successor(Mark mark) const;
+    EndpointMark successor(EndpointMark mark) const;
 
     // Stores `mark`, and removes the marks that it replaces. Returns false if the mark is known, replaced or
     // expired, or if kMarksMax other marks are held.
-    bool take(const Mark& mark, Instant now);
+    bool take(const EndpointMark& mark, Instant now);
 
     // Removes the marks whose `kept_until` has passed.
     void forget_old(Instant now);
 
-    const std::vector<Mark>& all() const { return marks_; }
+    const std::vector<EndpointMark>& all() const { return marks_; }
 
     // Returns the endpoints to avoid at `now`, oldest mark first. The order is the same for all members. An
     // endpoint with concurrent marks may appear more than once.
@@ -41,7 +41,7 @@ class Marks {
     std::uint64_t digest() const;
 
   private:
-    std::vector<Mark> marks_;
+    std::vector<EndpointMark> marks_;
 };
 
 }  // namespace outrider::swim

@@ -57,7 +57,7 @@ struct Member {
 
 // An operator marks an endpoint as avoided or allowed. A mark's instants use the local clock. encode() sends
 // the time that remains until each instant, so the members' clocks need not agree.
-struct Mark {
+struct EndpointMark {
     struct Version {
         std::uint64_t author = 0;
         std::uint64_t count = 0;  // the author's Lamport number
@@ -74,7 +74,7 @@ struct Mark {
     // The endpoint is avoided until `until`, and the mark is remembered until `kept_until`.
     Instant until{};
     Instant kept_until{};
-    bool operator==(const Mark&) const = default;
+    bool operator==(const EndpointMark&) const = default;
 };
 
 // Says how a probe of a member ended. A member that gets no ack asks other members, its helpers, to probe
@@ -120,7 +120,7 @@ struct Message {
     std::uint64_t digest = 0;  // hashes living members and marks
     ProbeResult finding = ProbeResult::kTimedOut;
     std::vector<Member> members{};
-    std::vector<Mark> marks{};
+    std::vector<EndpointMark> marks{};
     HealthResults health_results{};
     VersionStatus version{};
     bool operator==(const Message&) const = default;

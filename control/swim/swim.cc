@@ -75,7 +75,7 @@ void Swim::leave() {
 bool Swim::mark(const std::string& endpoint, std::optional<Duration> avoid_for, Instant now) {
     now_ = now;
     ++clock_;
-    const Mark made = marks_.successor({.endpoint = endpoint,
+    const EndpointMark made = marks_.successor({.endpoint = endpoint,
                                         .by = self_.name,
                                         .avoid = avoid_for.has_value(),
                                         .versions = {{.author = self_.id.high, .count = clock_}},
@@ -208,7 +208,7 @@ void Swim::merge_all(const Message& message) {
         merge_member(member, spreads);
     }
 
-    for (const Mark& entry : message.marks) {
+    for (const EndpointMark& entry : message.marks) {
         if (marks_.take(entry, now_) && spreads) spread(entry);
     }
 
@@ -304,7 +304,7 @@ void Swim::send_news() {
         if (const Member* const member = std::get_if<Member>(&news.item)) {
             message.members.push_back(*member);
         } else {
-            message.marks.push_back(std::get<Mark>(news.item));
+            message.marks.push_back(std::get<EndpointMark>(news.item));
         }
     }
 

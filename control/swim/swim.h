@@ -169,7 +169,7 @@ class Swim {
     std::map<std::string, std::uint64_t> unregistered() const;
 
   private:
-    using Item = std::variant<Member, Mark>;
+    using Item = std::variant<Member, EndpointMark>;
     struct News {
         Item item;
         // Counts how often send_news() has sent the item.

@@ -55,11 +55,11 @@ bool read_member(const pb::Member& in, Member& out) {
            is_printable(out.endpoint, kAddressBytesMax);
 }
 
-void write_mark(const Mark& mark, Instant now, pb::Mark& out) {
+void write_mark(const EndpointMark& mark, Instant now, pb::EndpointMark& out) {
     out.set_endpoint(mark.endpoint);
     out.set_by(mark.by);
     out.set_avoid(mark.avoid);
-    for (const Mark::Version& version : mark.versions) {
+    for (const EndpointMark::Version& version : mark.versions) {
         out.add_authors(version.author);
         out.add_counts(version.count);
     }
@@ -67,7 +67,7 @@ void write_mark(const Mark& mark, Instant now, pb::Mark& out) {
     out.set_kept(millis_until(mark.kept_until, now));
 }
 
-bool read_mark(const pb::Mark& in, Instant now, Mark& out) {
+bool read_mark(const pb::EndpointMark& in, Instant now, EndpointMark& out) {
     if (in.authors().empty() || in.authors_size() > static_cast<int>(kAuthorsMax) ||
         in.authors_size() != in.counts_size())
         return false;
@@ -96,7 +96,7 @@ std::string encode(const Message& message, Instant now) {
     out.set_commit(message.version.commit);
     for (const Member& member : message.members)
         write_member(member, *out.add_members());
-    for (const Mark& mark : message.marks)
+    for (const EndpointMark& mark : message.marks)
         write_mark(mark, now, *out.add_marks());
     for (const auto& [subject, healthy] : message.health_results) {
         if (healthy) {
@@ -127,7 +127,7 @@ std::optional<Message> decode(std::string_view bytes, Instant now) {
     for (const pb::Member& member : in.members()) {
         if (!read_member(member, out.members.emplace_back())) return std::nullopt;
     }
-    for (const pb::Mark& mark : in.marks()) {
+    for (const pb::EndpointMark& mark : in.marks()) {
         if (!read_mark(mark, now, out.marks.emplace_back())) return std::nullopt;
     }
     for (const std::uint64_t subject : in.healthy())
@@ -142,7 +142,7 @@ std::size_t bytes_max(const Member& member) {
            member.endpoint.size();
 }
 
-std::size_t bytes_max(const Mark& mark) {
+std::size_t bytes_max(const EndpointMark& mark) {
     return kMarkOverheadBytes + mark.endpoint.size() + mark.by.size() +
            kMarkVersionBytes * mark.versions.size();
 }

@@ -19,7 +19,7 @@ std::optional<Message> decode(std::string_view bytes, Instant now);
 // An encoded message has at most kEnvelopeBytesMax bytes, plus bytes_max() for each of its members and marks.
 inline constexpr std::size_t kEnvelopeBytesMax = 48;
 std::size_t bytes_max(const Member& member);
-std::size_t bytes_max(const Mark& mark);
+std::size_t bytes_max(const EndpointMark& mark);
 
 // These convert between an Id and its 16 big-endian bytes, which is a process's id in control/mesh.
 std::string to_bytes(Id id);

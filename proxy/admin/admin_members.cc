@@ -48,13 +48,13 @@ Json members_json(const std::vector<const swim::Member*>& members) {
 Json marks_json(const swim::Marks& marks, Instant now) {
     const std::vector<std::string> avoided = marks.avoided(now);
     Json out = Json::array();
-    for (const swim::Mark& mark : marks.all()) {
+    for (const swim::EndpointMark& mark : marks.all()) {
         // An `allow` mark is shown only while an `avoid` mark overrides it.
         const bool is_shown = mark.avoid ? now < mark.until : contains(avoided, mark.endpoint);
         if (!is_shown) continue;
 
         Json versions = Json::object();
-        for (const swim::Mark::Version& version : mark.versions)
+        for (const swim::EndpointMark::Version& version : mark.versions)
             versions[fmt::format("{:016x}", version.author)] = version.count;
         out.push_back({{"endpoint", mark.endpoint},
                        {"mark", mark.avoid ? "avoid" : "allow"},

@@ -186,10 +186,10 @@ TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
                        .address = word,
                        .endpoint = word,
                        .ready = true};
-    const Mark mark{.endpoint = word,
+    const EndpointMark mark{.endpoint = word,
                     .by = name,
                     .avoid = true,
-                    .versions = std::vector<Mark::Version>(kAuthorsMax, {kMax, kMax}),
+                    .versions = std::vector<EndpointMark::Version>(kAuthorsMax, {kMax, kMax}),
                     .until = Instant(kAvoidMax),
                     .kept_until = Instant(kAvoidMax + 1h)};
     EXPECT_LE(encode({.members = {large}}, {}).size(), bytes_max(large));
@@ -202,7 +202,7 @@ TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
         message.members[0].name = bad;
         EXPECT_FALSE(decode(encode(message, {}), {}));
     }
-    EXPECT_FALSE(decode(encode({.marks = {Mark{}}}, {}), {}));
+    EXPECT_FALSE(decode(encode({.marks = {EndpointMark{}}}, {}), {}));
 }
 
 }  // namespace
