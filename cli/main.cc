@@ -515,14 +515,14 @@ void CommandLine::add_top() {
 void CommandLine::add_demo() {
     auto* demo = app_.add_subcommand(
         "demo", "Take a tour of the features, then leave a small fleet running to experiment with");
-    auto* scene = demo->add_option("scenario", demo_options_.scene,
+    auto* scenario = demo->add_option("scenario", demo_options_.scenario,
                                    "Run only this scenario; the fleet keeps running only after `fleet`")
-                      ->check(CLI::IsMember(cli::demo_scene_names()));
-    auto* exit_flag = demo->add_flag("--exit", demo_options_.exit_after_scenes,
+                      ->check(CLI::IsMember(cli::demo_scenario_names()));
+    auto* exit_flag = demo->add_flag("--exit", demo_options_.exit_after_scenarios,
                                      "Exit after the scenarios, with code 1 if one of them failed");
-    demo->add_flag("--skip-scenarios", demo_options_.skip_scenes,
+    demo->add_flag("--skip-scenarios", demo_options_.skip_scenarios,
                    "Skip the scenarios, and only start the fleet")
-        ->excludes(scene, exit_flag);
+        ->excludes(scenario, exit_flag);
     demo->add_option("--port", demo_options_.port,
                      "The port of the fleet's first sidecar (default 8080, or any free port)");
     demo->add_option("--admin-port", demo_options_.admin_port,

@@ -29,7 +29,7 @@ http::FetchRequest keyed_payment_request(const std::string& key);
 // Sends a request, and blocks until the response or kPatience. The status is 0 if no response came.
 HttpResponse ask(Port port, http::FetchRequest request);
 
-// Reads /metrics, and returns the sum of all series that begin with `prefix`. Throws SceneFailure if
+// Reads /metrics, and returns the sum of all series that begin with `prefix`. Throws ScenarioFailure if
 // no series matches.
 std::size_t metric(Port admin_port, const std::string& prefix);
 

@@ -11,10 +11,10 @@ namespace outrider::cli {
 
 struct DemoOptions {
     // Names the only scenario to run. If it is empty, all scenarios run.
-    std::string scene;
+    std::string scenario;
 
-    bool exit_after_scenes = false;
-    bool skip_scenes = false;
+    bool exit_after_scenarios = false;
+    bool skip_scenarios = false;
 
     // The fleet that stays up uses these ports, or free ones in place of taken ones.
     std::uint16_t port = 8080;
@@ -22,10 +22,10 @@ struct DemoOptions {
     std::uint16_t fleet_port = 9902;
 };
 
-std::vector<std::string> demo_scene_names();
+std::vector<std::string> demo_scenario_names();
 
 // Runs the tour, and returns the exit code. The code is 1 if a scenario failed, if the last fleet did not
-// start, or if a signal interrupted a tour with `exit_after_scenes`.
+// start, or if a signal interrupted a tour with `exit_after_scenarios`.
 int demo(const DemoOptions& options);
 
 }  // namespace outrider::cli

@@ -14,10 +14,10 @@ extern const char* const kLeaderExample;
 extern const char* const kFleetExample;
 extern const char* const kControlPlaneExample;
 
-// Replaces the first occurrence of `from`. Throws SceneFailure if the example does not have that text.
+// Replaces the first occurrence of `from`. Throws ScenarioFailure if the example does not have that text.
 std::string with_replacement(std::string example, const std::string& from, const std::string& to);
 
-// Removes the lines from a `header` such as "[gossip]" to the next empty line. Throws SceneFailure if the
+// Removes the lines from a `header` such as "[gossip]" to the next empty line. Throws ScenarioFailure if the
 // example does not have that header.
 std::string without_table(std::string example, const std::string& header);
 

@@ -63,7 +63,7 @@ void Process::start() {
     const pid_t parent = ::getpid();
 
     const pid_t pid = ::fork();
-    if (pid < 0) throw SceneFailure{.reason = errno_error("cannot start a process", errno).message};
+    if (pid < 0) throw ScenarioFailure{.reason = errno_error("cannot start a process", errno).message};
     if (pid == 0) {
         // Only the demo gets the terminal's Ctrl-C.
         ::setpgid(0, 0);

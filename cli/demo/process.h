@@ -34,7 +34,7 @@ class Process {
     Process(const Process&) = delete;
     Process& operator=(const Process&) = delete;
 
-    // Starts the child, which must not be running. Throws SceneFailure if fork() fails.
+    // Starts the child, which must not be running. Throws ScenarioFailure if fork() fails.
     void start();
 
     // Sends SIGKILL, and returns when the child is gone.

@@ -13,7 +13,7 @@ std::atomic<bool> signal_arrived{false};
 }  // namespace
 
 void check(bool condition, const std::string& complaint) {
-    if (!condition) throw SceneFailure{.reason = complaint};
+    if (!condition) throw ScenarioFailure{.reason = complaint};
 }
 
 void catch_signals() {

@@ -18,12 +18,12 @@ using namespace std::chrono_literals;
 // Limits each wait. It only detects a hang, so it is long enough for a busy machine.
 inline constexpr Duration kPatience = 60s;
 
-struct SceneFailure {
+struct ScenarioFailure {
     std::string reason;
 };
 struct Interrupted {};
 
-// Throws SceneFailure unless the condition holds.
+// Throws ScenarioFailure unless the condition holds.
 void check(bool condition, const std::string& complaint);
 
 // After this call SIGINT, SIGTERM and SIGHUP make the next nap() throw Interrupted.

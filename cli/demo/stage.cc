@@ -89,7 +89,7 @@ Port Stage::reserve_port(Port wanted) {
         }
         ::close(*fd);
     }
-    throw SceneFailure{.reason = "cannot find a free port on 127.0.0.1"};
+    throw ScenarioFailure{.reason = "cannot find a free port on 127.0.0.1"};
 }
 
 Process& Stage::start(Launch launch) {
@@ -129,7 +129,7 @@ void Stage::wait_for(const std::string& event, FunctionRef<bool()> has_happened)
         for (Process& process : processes_) {
             const std::optional<int> code = process.exit_code();
             if (!code || !process.is_server()) continue;
-            throw SceneFailure{.reason = fmt::format("{} exited with code {}:\n{}", process.name(), *code,
+            throw ScenarioFailure{.reason = fmt::format("{} exited with code {}:\n{}", process.name(), *code,
                                                      process.output())};
         }
     }

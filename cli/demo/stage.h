@@ -1,5 +1,5 @@
 // Owns what one scenario needs: a temporary directory, ports on loopback, and processes. Destruction removes
-// them all. Each function throws SceneFailure if it fails, and each wait may throw Interrupted.
+// them all. Each function throws ScenarioFailure if it fails, and each wait may throw Interrupted.
 #pragma once
 
 #include <filesystem>

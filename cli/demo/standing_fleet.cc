@@ -5,7 +5,7 @@
 #include "cli/ctl/run.h"
 #include "cli/demo/examples.h"
 #include "cli/demo/fleet.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 namespace {

@@ -16,7 +16,7 @@ from harness.control.coordination import KINDS
 from harness.control.gossip_group import KEY, Member, agree, running
 from harness.monitoring.exposition import scrape
 from harness.sidecar import app, cluster, route, run, wait_until
-from soak import mesh_scenes
+from soak import mesh_scenarios
 
 
 @pytest.fixture
@@ -337,12 +337,12 @@ def test_a_random_mix_ends_in_agreement(start, rng):
 
 
 @pytest.fixture(scope="module")
-def scenes():
+def scenarios():
     """Starts all scenarios in parallel, because they spend most of their time waiting."""
     with contextlib.ExitStack() as stack:
         started = {name: stack.enter_context(subprocess.Popen(
-            [sys.executable, "-B", "-m", mesh_scenes.__name__, name], text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT)) for name in mesh_scenes.SCENES}
+            [sys.executable, "-B", "-m", mesh_scenarios.__name__, name], text=True,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT)) for name in mesh_scenarios.SCENARIOS}
         for child in started.values():
             child.expect_exit()  # a later test checks its status
         yield started
@@ -350,9 +350,9 @@ def scenes():
 
 @pytest.mark.needs("namespaces")
 @pytest.mark.realtime
-@pytest.mark.parametrize("name", mesh_scenes.SCENES)
-def test_gossip_works_across_separate_hosts(scenes, name):
-    output, _ = scenes[name].communicate(timeout=400)
-    if scenes[name].returncode == 3:
+@pytest.mark.parametrize("name", mesh_scenarios.SCENARIOS)
+def test_gossip_works_across_separate_hosts(scenarios, name):
+    output, _ = scenarios[name].communicate(timeout=400)
+    if scenarios[name].returncode == 3:
         pytest.skip(output.strip())
-    assert scenes[name].returncode == 0, output
+    assert scenarios[name].returncode == 0, output

@@ -76,10 +76,10 @@ def test_retried_payments_are_committed_once_under_kills_and_freezes(options, re
 
 
 @pytest.mark.needs("node", "gunicorn")
-@pytest.mark.parametrize("scene", ["orderly", "kills"])
+@pytest.mark.parametrize("scenario", ["orderly", "kills"])
 @pytest.mark.parametrize("server", ["node", "gunicorn"])
-def test_every_payment_ends_with_its_response_through_restarts_and_kills(server, scene, report):
-    rows = f"outrider {server} {scene}"
+def test_every_payment_ends_with_its_response_through_restarts_and_kills(server, scenario, report):
+    rows = f"outrider {server} {scenario}"
     result = subprocess.run([sys.executable, BENCH / "exactly-once", "--program", PROGRAM, "--only", rows],
                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     report.append(result.stdout)

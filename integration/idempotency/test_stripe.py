@@ -29,12 +29,12 @@ class Payments:
 
     def __call__(self, exchange):
         (name,) = urllib.parse.parse_qs(exchange.read_body().decode())["description"]
-        scene = name.partition(".")[0]
+        scenario = name.partition(".")[0]
         with self.lock:
-            if scene == "expired-token" and exchange.request.one("authorization").endswith(b"_old"):
+            if scenario == "expired-token" and exchange.request.one("authorization").endswith(b"_old"):
                 status = 401
             else:
-                status = int(scene) if scene.isdigit() and name not in self.refused else 200
+                status = int(scenario) if scenario.isdigit() and name not in self.refused else 200
             if status == 200:
                 self.booked[name] += 1
             else:
@@ -60,9 +60,9 @@ def test_no_payment_is_duplicated_or_lost():
     assert len(results) == PAYMENTS
     assert [one for one in results if payments.booked[one["name"]] != 1] == []
     for one in results:
-        scene = one["name"].partition(".")[0]
-        assert (one["name"] in payments.refused) == (scene in ("429", "503", "expired-token")), one
-        if scene == "lost-then-new-token":
+        scenario = one["name"].partition(".")[0]
+        assert (one["name"] in payments.refused) == (scenario in ("429", "503", "expired-token")), one
+        if scenario == "lost-then-new-token":
             assert "id" not in one and one["errors"][-1] == URN + "other-credentials", one
         else:
             assert one.get("id") == "pi_" + one["name"], one

@@ -120,7 +120,7 @@ def traffic(service, sidecar):
 
 
 @pytest.fixture(scope="module")
-def scene():
+def scenario():
     if not shutil.which("prometheus"):
         pytest.skip("prometheus is not installed (scripts/setup ci)")
     with contextlib.ExitStack() as stack:
@@ -145,13 +145,13 @@ def without_data(prometheus):
             if all(math.isnan(value) for _, value in prometheus.series(target))]
 
 
-def test_every_query_parses_and_returns_data(scene):
-    missing = without_data(scene[0])
+def test_every_query_parses_and_returns_data(scenario):
+    missing = without_data(scenario[0])
     assert not missing, "\n".join(map(str, missing))
 
 
-def test_every_legend_names_its_series_and_none_is_foreign(scene):
-    prometheus = scene[0]
+def test_every_legend_names_its_series_and_none_is_foreign(scenario):
+    prometheus = scenario[0]
     for title, panel in PANELS.items():
         for target in panel["targets"]:
             found = [labels for labels, _ in prometheus.series(target)]
@@ -161,8 +161,8 @@ def test_every_legend_names_its_series_and_none_is_foreign(scene):
             assert all(labels.get("instance") != f"127.0.0.1:{prometheus.port}" for labels in found), title
 
 
-def test_the_variables_list_the_targets_and_select_them(scene):
-    prometheus, sidecars, _ = scene
+def test_the_variables_list_the_targets_and_select_them(scenario):
+    prometheus, sidecars, _ = scenario
     addresses = [f"127.0.0.1:{one.admin_port}" for one in sidecars]
     choices = {}
     for name, variable in VARIABLES.items():
@@ -178,9 +178,9 @@ def test_the_variables_list_the_targets_and_select_them(scene):
             assert prometheus.series(target, namespace="other", control_plane="other") == [], title
 
 
-def test_first_dashboard_row_shows_problems(scene):
+def test_first_dashboard_row_shows_problems(scenario):
     """This test breaks the shared setup, so it comes last."""
-    prometheus, sidecars, application = scene
+    prometheus, sidecars, application = scenario
     for title in ("Sidecars down", "Not ready", "Endpoints out", "No leader", "Unknown keys",
                   "Control plane: no leader"):
         prometheus.waits_to_show(title, 0)

@@ -234,13 +234,13 @@ def scrape(targets, now):
     return series
 
 
-@pytest.mark.parametrize("scene", OUTAGES)
-def test_outage_pages_on_call_in_time(scene):
-    rules, minutes, targets = OUTAGES[scene]
+@pytest.mark.parametrize("scenario", OUTAGES)
+def test_outage_pages_on_call_in_time(scenario):
+    rules, minutes, targets = OUTAGES[scenario]
     check_scrapes([scrape(targets, now) for now in (*BEFORE, *first(minutes))],
                   dict.fromkeys(rules.split(), "critical"), severity="critical")
 
 
-@pytest.mark.parametrize("scene", CALM)
-def test_healthy_scenario_pages_nobody(scene):
-    check_scrapes([scrape(CALM[scene], now) for now in (*BEFORE, *LASTING)], {}, severity="critical")
+@pytest.mark.parametrize("scenario", CALM)
+def test_healthy_scenario_pages_nobody(scenario):
+    check_scrapes([scrape(CALM[scenario], now) for now in (*BEFORE, *LASTING)], {}, severity="critical")

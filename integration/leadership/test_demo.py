@@ -134,7 +134,7 @@ def test_ports_in_use_and_user_environment_do_not_break_the_demo(tmp_path):
             assert [bool(get(page)) for page in demo.pages()] == [True, True]
 
 
-@pytest.mark.parametrize("scene, moment, signum", [
+@pytest.mark.parametrize("scenario, moment, signum", [
     ("leader", "leader: ", signal.SIGINT),
     ("leader", "leader: ", signal.SIGTERM),
     ("restart", "gets kill -9", signal.SIGINT),
@@ -142,8 +142,8 @@ def test_ports_in_use_and_user_environment_do_not_break_the_demo(tmp_path):
     ("health", "gets SIGSTOP", signal.SIGTERM),
     ("fleet", "Config version 1", signal.SIGINT),
 ])
-def test_early_exit_leaves_nothing_behind(tmp_path, scene, moment, signum):
-    with running_demo(tmp_path, scene) as demo:
+def test_early_exit_leaves_nothing_behind(tmp_path, scenario, moment, signum):
+    with running_demo(tmp_path, scenario) as demo:
         demo.read_until(moment)
         demo.process.send_signal(signum)
         assert demo.exit_code() == 0, demo.said
@@ -165,7 +165,7 @@ def test_an_interrupted_tour_does_not_pass(tmp_path):
         assert demo.exit_code() == 1
 
 
-@pytest.mark.parametrize("scene, line, broken_line, complaint", [
+@pytest.mark.parametrize("scenario, line, broken_line, complaint", [
     ("keys", 'methods      = ["POST"]', 'methods = ["PUT"]', "not processed exactly once"),
     ("keys", 'ttl          = "24h"', 'windo = "24h"', "sidecar exited with code 1"),
     ("restart", 'hold        = "60s"', 'hold = "0s"', "failed instead of waiting"),
@@ -177,7 +177,7 @@ def test_an_interrupted_tour_does_not_pass(tmp_path):
     pytest.param("fleet", 'rollout_keys = ["${ROLLOUT_PUBLIC_KEY}"]', "", "gossip to deliver version 1",
                  marks=pytest.mark.nightly),
 ])
-def test_a_scenario_fails_without_its_feature(tmp_path, scene, line, broken_line, complaint):
+def test_a_scenario_fails_without_its_feature(tmp_path, scenario, line, broken_line, complaint):
     """Changes one line of the embedded example in a copy of the program."""
     original = pathlib.Path(PROGRAM).read_bytes()
     broken = original.replace(f"\n{line}".encode(), f"\n{broken_line.ljust(len(line))}".encode())
@@ -185,8 +185,8 @@ def test_a_scenario_fails_without_its_feature(tmp_path, scene, line, broken_line
     program = tmp_path / "outrider"
     program.write_bytes(broken)
     program.chmod(0o755)
-    with running_demo(tmp_path, scene, "--exit", program=program) as demo:
+    with running_demo(tmp_path, scenario, "--exit", program=program) as demo:
         assert demo.exit_code() == 1, demo.said
     program.unlink()
-    assert re.search(f"scenario {scene} failed: .*{complaint}", demo.said), demo.said
+    assert re.search(f"scenario {scenario} failed: .*{complaint}", demo.said), demo.said
     assert not left_behind(tmp_path)

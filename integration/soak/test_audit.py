@@ -2,7 +2,7 @@
 import pytest
 
 from harness.payments.audit import Cut, Execution, Fault, Outage, Payment, Try, audit
-from soak.audit_scenes import Scene, chosen_scenes, pairs_of, play, valid_scenes
+from soak.audit_scenarios import Scenario, chosen_scenarios, pairs_of, play, valid_scenarios
 
 RECEIPT = {"id": 1}
 KILL = Cut("a kill", 10, 10.1, "a", unseen_max=2)
@@ -76,16 +76,16 @@ def test_lost_connection_explains_a_limited_number_of_unreceived_payments():
 
 
 def test_the_scenarios_cover_each_valid_pair():
-    assert set().union(*map(pairs_of, chosen_scenes(1))) == set().union(*map(pairs_of, valid_scenes()))
+    assert set().union(*map(pairs_of, chosen_scenarios(1))) == set().union(*map(pairs_of, valid_scenarios()))
 
 
 @pytest.mark.realtime
 @pytest.mark.needs("gunicorn", "node")
-@pytest.mark.parametrize("scene", ["log reject plain sync kill_replica", "redis reject leader threads lock",
+@pytest.mark.parametrize("scenario", ["log reject plain sync kill_replica", "redis reject leader threads lock",
                                    "log reject batch threads sigterm",
                                    "postgres exactly-once http2 node sigterm",
                                    "log reject plain threads kill_after_commit"])
-def test_a_scenario_passes_the_audit(scene, report):
-    summary, violations = play(Scene(*scene.split()))
+def test_a_scenario_passes_the_audit(scenario, report):
+    summary, violations = play(Scenario(*scenario.split()))
     report.append(summary)
     assert not violations, violations[0]

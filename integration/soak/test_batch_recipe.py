@@ -9,7 +9,7 @@ from harness.idempotency.postgres import Postgres, query
 from harness.payments import batch_recipe
 from harness.payments.payers import Payers
 from harness.sidecar import Sidecar, wait_until
-from soak.audit_scenes import RATE, Scene, World, play
+from soak.audit_scenarios import RATE, Scenario, World, play
 
 pytestmark = pytest.mark.needs("node", "curl")
 
@@ -38,7 +38,7 @@ class RecipeWorld(World):
 @pytest.mark.parametrize("fault", ["reload", *(pytest.param(name, marks=pytest.mark.nightly)
                                                for name in ("lock", "kill_application", "kill_replica"))])
 def test_the_guide_passes_the_audit(fault, report):
-    summary, violations = play(Scene("log", "reject", "batch", "node", fault), RecipeWorld)
+    summary, violations = play(Scenario("log", "reject", "batch", "node", fault), RecipeWorld)
     report.append(f"the recipe, {summary}")
     assert not violations, violations[0]
 

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("guni
 EXAMPLES = pathlib.Path(__file__).parents[2] / "examples"
 OPTIONS = {"retry", "rate_limit", "limits", "batch", "pipelining"}
 # Each scenario names a file, a listener, a method, a host and a path.
-SCENES = [("resilient", "inbound", "GET", "shop", "/accounts/1"),
+SCENARIOS = [("resilient", "inbound", "GET", "shop", "/accounts/1"),
           ("resilient", "inbound", "POST", "shop", "/transfers"),
           ("sidecar", "inbound", "GET", "shop", "/accounts/1"),
           ("sidecar", "outbound", "GET", "inventory.internal", "/v1/items"),
@@ -119,10 +119,10 @@ async def play(sidecar, servers, request):
 def test_each_example_with_such_an_option_has_a_scenario():
     names = {file.stem for file in EXAMPLES.glob("*.toml")
              if any(OPTIONS & table.keys() for _, table in tables_of(file.stem))}
-    assert names == {scene[0] for scene in SCENES}
+    assert names == {scenario[0] for scenario in SCENARIOS}
 
 
-@pytest.mark.parametrize("name, listener, method, host, path", SCENES)
+@pytest.mark.parametrize("name, listener, method, host, path", SCENARIOS)
 def test_an_example_recovers_as_it_does_without_its_options(name, listener, method, host, path):
     request = request_bytes(path, host, [("Content-Type", "application/json")], method,
                             json.dumps({}).encode() if method == "POST" else None, last=True)

@@ -7,7 +7,7 @@ import pytest
 from harness import clock
 from harness.payments import audited_shop
 from harness.payments.audit import SERVED_WITHIN, Fault, audit
-from soak.audit_scenes import Scene, World, lock
+from soak.audit_scenarios import Scenario, World, lock
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("gunicorn")]
 
@@ -42,7 +42,7 @@ def outdated_token(world):
 @pytest.mark.parametrize("fault", [vanish, outdated_token, lock])
 def test_each_payment_ends(fault, on_unknown, report):
     with FencingWorld() as world:
-        world.start(Scene("postgres", on_unknown, "leader", "threads", fault.__name__))
+        world.start(Scenario("postgres", on_unknown, "leader", "threads", fault.__name__))
         world.let_payments_queue()
         fault(world)
         clock.sleep(10)

@@ -25,7 +25,7 @@ PROBE_P99_MAX = 1.0  # seconds; generous enough for a sanitizer on a busy machin
 PING = f.frame(f.PING, 0, bytes(8))
 
 
-class Scene:
+class Scenario:
     def __init__(self, sidecar, upstream):
         self.sidecar, self.upstream = sidecar, upstream
         self.clients = contextlib.ExitStack()
@@ -71,9 +71,9 @@ def limited_pair(tmp_path):
 
 
 @pytest.fixture
-def scene(report, request):
+def scenario(report, request):
     pair = request.getfixturevalue(getattr(request, "param", "pair"))
-    one, done, times = Scene(*pair), threading.Event(), []
+    one, done, times = Scenario(*pair), threading.Event(), []
     one.upstream.clear(echo)
     one.limit()
 
@@ -113,17 +113,17 @@ def endless(exchange):
 # ---- streams -----------------------------------------------------------------------------------------------
 
 
-def test_the_stream_above_max_streams_is_refused(scene):
-    client = scene.client(acknowledge=False)
+def test_the_stream_above_max_streams_is_refused(scenario):
+    client = scenario.client(acknowledge=False)
     streams = [client.request("/wait") for _ in range(101)]
-    assert client.response(streams[-1]).reset == f.REFUSED_STREAM and scene.saw("refused_stream") == 1
+    assert client.response(streams[-1]).reset == f.REFUSED_STREAM and scenario.saw("refused_stream") == 1
     client.send(f.reset(1))
     assert client.get().status == 200
 
 
-def test_a_reset_stream_counts_until_its_attempt_is_gone(scene):
-    gate = scene.upstream.script = Gate()
-    client = scene.client()
+def test_a_reset_stream_counts_until_its_attempt_is_gone(scenario):
+    gate = scenario.upstream.script = Gate()
+    client = scenario.client()
     client.request("/keyed", "POST", [("idempotency-key", "goes-on-without-its-client")])
     wait_until(lambda: gate.waiting)
     client.send(f.reset(1) + b"".join(f.headers(client.new_id(), f.head("/wait")) for _ in range(99)))
@@ -144,9 +144,9 @@ def reset_requests(client, count, how=f.reset):
 
 
 @pytest.mark.parametrize("how", RESETS)
-def test_a_rapid_reset_attack_drains_and_closes_the_connection(scene, how):
+def test_a_rapid_reset_attack_drains_and_closes_the_connection(scenario, how):
     for _ in again_and_again():
-        with scene.client(acknowledge=False) as client:
+        with scenario.client(acknowledge=False) as client:
             client.request("/wait")
             for _ in range(10):
                 assert not client.goaways
@@ -156,11 +156,11 @@ def test_a_rapid_reset_attack_drains_and_closes_the_connection(scene, how):
             assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
             wait_until(lambda: not client.send(reset_requests(client, 1000, RESETS[how])), 20, "the close")
             assert client.end() == ENHANCE_YOUR_CALM
-    assert scene.saw("resets") and scene.counted("outrider_upstream_attempts_total") == 0
+    assert scenario.saw("resets") and scenario.counted("outrider_upstream_attempts_total") == 0
 
 
-def test_a_client_may_cancel_four_of_ten_requests(scene):
-    client = scene.client()
+def test_a_client_may_cancel_four_of_ten_requests(scenario):
+    client = scenario.client()
     for _ in range(30):
         client.send(reset_requests(client, 40)
                     + b"".join(f.headers(client.new_id(), f.head("/own")) for _ in range(60)))
@@ -175,9 +175,9 @@ FLOODS = {"PING": PING, "SETTINGS": f.frame(f.SETTINGS), "WINDOW_UPDATE": f.wind
 
 
 @pytest.mark.parametrize("kind", FLOODS)
-def test_a_flood_of_frames_drains_and_then_ends_the_connection(scene, kind):
+def test_a_flood_of_frames_drains_and_then_ends_the_connection(scenario, kind):
     for _ in again_and_again():
-        with scene.client(stream_window=0) as client:
+        with scenario.client(stream_window=0) as client:
             client.request("/wait", "POST", end=False)
             client.send(FLOODS[kind] * 900)
             assert client.get("/own", "HEAD").status == 200
@@ -186,24 +186,24 @@ def test_a_flood_of_frames_drains_and_then_ends_the_connection(scene, kind):
             assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
             client.send(FLOODS[kind] * 1800)
             assert client.end() == ENHANCE_YOUR_CALM
-    assert scene.saw("frame_flood")
+    assert scenario.saw("frame_flood")
 
 
-def test_pings_beside_requests_are_no_flood(scene):
-    client = scene.client()
+def test_pings_beside_requests_are_no_flood(scenario):
+    client = scenario.client()
     for _ in range(200):
         client.send(PING * 20)
         assert client.get("/own").status == 200
 
 
-def test_responses_to_pings_that_are_not_read_end_the_connection(scene):
-    scene.upstream.script = endless
-    client = scene.client(receive_buffer=4096)
+def test_responses_to_pings_that_are_not_read_end_the_connection(scenario):
+    scenario.upstream.script = endless
+    client = scenario.client(receive_buffer=4096)
     client.request()
     client.request("/wait", "POST", end=False)
     # The DATA frames keep the PINGs below the flood limit.
     wait_until(lambda: not client.send((f.data(3, b"x") + PING * 5) * 20), 20, "the close")
-    assert scene.saw("unread_responses")
+    assert scenario.saw("unread_responses")
 
 
 # ---- headers -----------------------------------------------------------------------------------------------
@@ -218,67 +218,67 @@ def bomb(times, path="/"):
 @pytest.mark.parametrize("fits, large, hopeless", [(bomb(8), bomb(9), bomb(10000)),
                                                    [f.head(more=[("a", "")] * n) for n in (99, 100, 400)]],
                          ids=["bytes", "fields"])
-def test_a_large_head_gets_431_and_a_bomb_ends_the_connection(scene, fits, large, hopeless):
+def test_a_large_head_gets_431_and_a_bomb_ends_the_connection(scenario, fits, large, hopeless):
     for _ in again_and_again():
-        with scene.client() as client:
+        with scenario.client() as client:
             client.send(f.headers(1, large) + f.headers(3, fits))
             assert [client.response(n).status for n in (1, 3)] == [431, 200]
             client.send(f.headers(5, hopeless))
             assert client.end() == ENHANCE_YOUR_CALM
-    assert scene.saw("large_head")
+    assert scenario.saw("large_head")
 
 
 @pytest.mark.needs("namespaces")
-@pytest.mark.parametrize("scene", ["limited_pair"], indirect=True)
-def test_large_heads_count_as_waiting_bytes(scene):
+@pytest.mark.parametrize("scenario", ["limited_pair"], indirect=True)
+def test_large_heads_count_as_waiting_bytes(scenario):
     repeated = f.block(f.head("/wait")) + b"\xbe" * 8
     for _ in range(40):
-        client = scene.client()
+        client = scenario.client()
         client.send(f.headers(1, bomb(8, "/wait"))
                     + b"".join(f.headers(n, repeated) for n in range(3, 200, 2)))
         client.exactly_once()
-    assert client.response(199).reset == f.REFUSED_STREAM and scene.saw("refused_stream")
+    assert client.response(199).reset == f.REFUSED_STREAM and scenario.saw("refused_stream")
 
 
-def test_large_trailers_and_a_large_body_end_their_stream(scene):
-    scene.limit(max_body_bytes="1KiB")
-    client = scene.client()
+def test_large_trailers_and_a_large_body_end_their_stream(scenario):
+    scenario.limit(max_body_bytes="1KiB")
+    client = scenario.client()
     client.send(f.headers(client.request("/", "POST", end=False), [("a", "b")] * 101))
     client.upload(client.request("/", "POST", end=False), bytes(1025))
     assert (client.response(1).reset,
-            client.response(3).status) == (ENHANCE_YOUR_CALM, 413) and not scene.upstream.requests
+            client.response(3).status) == (ENHANCE_YOUR_CALM, 413) and not scenario.upstream.requests
 
 
-def test_a_head_has_at_most_8_continuations(scene):
+def test_a_head_has_at_most_8_continuations(scenario):
     def continued(stream, count):
         return (f.frame(f.HEADERS, stream, f.block(f.head("/own")), f.END_STREAM)
                 + f.frame(f.CONTINUATION, stream) * (count - 1)
                 + f.frame(f.CONTINUATION, stream, b"", f.END_HEADERS))
 
     for _ in again_and_again():
-        with scene.client() as client:
+        with scenario.client() as client:
             client.send(continued(1, 8))
             assert client.response(1).status == 200
             client.send(continued(3, 9))
             assert client.end() == ENHANCE_YOUR_CALM
-    assert scene.saw("continuations")
+    assert scenario.saw("continuations")
 
 
-def test_a_head_and_the_preface_have_header_timeout(scene):
-    scene.limit(header_timeout="1s")
-    idle, unfinished, half, mute = (scene.client(), scene.client(), scene.client(),
-                                    scene.client(send_preface=False, acknowledge=False))
+def test_a_head_and_the_preface_have_header_timeout(scenario):
+    scenario.limit(header_timeout="1s")
+    idle, unfinished, half, mute = (scenario.client(), scenario.client(), scenario.client(),
+                                    scenario.client(send_preface=False, acknowledge=False))
     unfinished.send(f.frame(f.HEADERS, 1, f.block(f.head())))
     half.send(f.headers(1, f.head())[:-1])
     mute.send(f.PREFACE)
     assert [client.end()
-            for client in (unfinished, half, mute)] == [ENHANCE_YOUR_CALM] * 3 and scene.saw("slow_head")
+            for client in (unfinished, half, mute)] == [ENHANCE_YOUR_CALM] * 3 and scenario.saw("slow_head")
     assert idle.get().status == 200
 
 
-def test_pings_do_not_keep_an_idle_connection_but_a_stream_does(scene):
-    scene.limit(idle_timeout="1s")
-    busy, idle = scene.client(), scene.client()
+def test_pings_do_not_keep_an_idle_connection_but_a_stream_does(scenario):
+    scenario.limit(idle_timeout="1s")
+    busy, idle = scenario.client(), scenario.client()
     busy.request("/wait")
     wait_until(lambda: idle.send(PING) and idle.read() or idle.goaways)
     assert idle.end() == f.NO_ERROR and busy.get().status == 200 and not busy.goaways
@@ -287,24 +287,24 @@ def test_pings_do_not_keep_an_idle_connection_but_a_stream_does(scene):
 # ---- windows -----------------------------------------------------------------------------------------------
 
 
-def test_a_window_that_never_opens_and_a_silent_body_end_their_streams(scene):
-    scene.limit(body_idle_timeout="500ms")
-    scene.upstream.script = endless
-    client = scene.client(stream_window=0)
+def test_a_window_that_never_opens_and_a_silent_body_end_their_streams(scenario):
+    scenario.limit(body_idle_timeout="500ms")
+    scenario.upstream.script = endless
+    client = scenario.client(stream_window=0)
     small, large = client.request("/own"), client.request()
     wait_until(lambda: client.exactly_once() or (client.streams[small].over and client.streams[large].over))
     assert [client.streams[n].reset
-            for n in (small, large)] == [f.CANCEL] * 2 and scene.saw("slow_reader") == 2
-    scene.upstream.script = echo
-    assert scene.client().get("/", "POST", end=False).status == 408 and not scene.upstream.errors
+            for n in (small, large)] == [f.CANCEL] * 2 and scenario.saw("slow_reader") == 2
+    scenario.upstream.script = echo
+    assert scenario.client().get("/", "POST", end=False).status == 408 and not scenario.upstream.errors
 
 
-def test_a_client_that_does_not_read_its_socket_is_closed(scene):
-    scene.limit(body_idle_timeout="500ms")
-    scene.upstream.script = endless
-    client = scene.client(receive_buffer=4096)
+def test_a_client_that_does_not_read_its_socket_is_closed(scenario):
+    scenario.limit(body_idle_timeout="500ms")
+    scenario.upstream.script = endless
+    client = scenario.client(receive_buffer=4096)
     client.request()
-    assert scene.saw("slow_reader") and client.end() is None and not scene.upstream.errors
+    assert scenario.saw("slow_reader") and client.end() is None and not scenario.upstream.errors
 
 
 @pytest.mark.skipif(is_sanitized(), reason=not_applicable("a sanitizer keeps freed memory"))
@@ -321,10 +321,10 @@ def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
 
 
 @pytest.mark.needs("namespaces")
-@pytest.mark.parametrize("scene", ["limited_pair"], indirect=True)
-def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
-    scene.upstream.script = lambda exchange: exchange.reply(body=bytes(20000))
-    clients = [scene.client() for _ in range(18)]
+@pytest.mark.parametrize("scenario", ["limited_pair"], indirect=True)
+def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scenario):
+    scenario.upstream.script = lambda exchange: exchange.reply(body=bytes(20000))
+    clients = [scenario.client() for _ in range(18)]
     for client in clients:
         for _ in range(100):
             # After its first byte, an upload is waiting for outrider instead of its client, so it is never
@@ -337,16 +337,16 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
         client.exactly_once()
     assert {one.status for client in clients for one in client.streams.values() if one.heads} == {503}
     assert clients[-1].settings[f.INITIAL_WINDOW_SIZE] == 4096, "these clients ignore their narrow windows"
-    assert scene.saw("no_memory")
-    assert scrape(scene.sidecar).value("outrider_memory_budget_used_bytes") <= 112 << 20
-    slow = scene.client(stream_window=1)
+    assert scenario.saw("no_memory")
+    assert scrape(scenario.sidecar).value("outrider_memory_budget_used_bytes") <= 112 << 20
+    slow = scenario.client(stream_window=1)
     slow.request()
     wait_until(lambda: slow.send(f.window(1, 1)) and slow.exactly_once() or slow.streams[1].over, 20)
     assert slow.streams[1].reset == f.CANCEL and len(slow.streams[1].body) > 1
-    assert scene.client().get("/keyed", "POST", [("idempotency-key", "keys-still-have-room")]).status == 200
-    scene.clients.close()
-    wait_until(lambda: scrape(scene.sidecar).sum("outrider_http2_streams") <= 1)
-    client = scene.client()
+    assert scenario.client().get("/keyed", "POST", [("idempotency-key", "keys-still-have-room")]).status == 200
+    scenario.clients.close()
+    wait_until(lambda: scrape(scenario.sidecar).sum("outrider_http2_streams") <= 1)
+    client = scenario.client()
     for _ in range(10):
         client.upload(client.request("/wait", "POST", end=False), bytes(f.WINDOW), end=False)
     assert client.get("/own").status == 200 and not client.streams[19].heads, "the memory was not given back"

@@ -87,7 +87,7 @@ def keyed_http2_head(key):
             + f.headers(1, f.block(f.head("/pay", "POST", fields)), False))
 
 
-SCENES = {
+SCENARIOS = {
     "unfinished head": ({}, lambda _: request_bytes(fields=COOKIE)[:-1]),
     "HTTP/2 head": (KEYS, keyed_http2_head),
     "pipelined input": ({}, lambda _: PIPELINE + post_bytes(body=ROWS)),
@@ -118,9 +118,9 @@ def assert_counted(allocated, counted):
     assert 0.85 * allocated < counted < 1.5 * allocated
 
 
-@pytest.mark.parametrize("scene", SCENES)
-def test_the_budget_follows_the_allocator(scene):
-    assert_counted(*measure(*SCENES[scene]))
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_the_budget_follows_the_allocator(scenario):
+    assert_counted(*measure(*SCENARIOS[scenario]))
 
 
 def test_a_keyed_request_still_counts_after_its_client_has_left():

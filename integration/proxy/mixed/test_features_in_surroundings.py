@@ -63,9 +63,9 @@ def feature(**settings):
     The scenario gets a shop and `prove`. It calls `prove` with a condition that holds only if the feature
     acts.
     """
-    def register(scene):
-        FEATURES[scene.__name__] = scene, settings
-        return scene
+    def register(scenario):
+        FEATURES[scenario.__name__] = scenario, settings
+        return scenario
     return register
 
 
@@ -354,7 +354,7 @@ def play(row, column, control_plane, *, with_feature):
         else:
             assert not condition(), "the proof holds without the feature"
 
-    scene, of_feature = FEATURES[row]
+    scenario, of_feature = FEATURES[row]
     surrounding = SURROUNDINGS[column]()
     settings = {table: dict(of_feature.get(table, {})) if with_feature else {}
                 for table in ("listener", "route", "cluster")}
@@ -362,7 +362,7 @@ def play(row, column, control_plane, *, with_feature):
         settings["route"][key] = surrounding.route[key]
     with ReplicatedShop(settings, surrounding, control_plane) as shop:
         shop.open()
-        scene(shop, prove)
+        scenario(shop, prove)
         wait_until(surrounding.occurred, what="the surrounding's trace")
         return fates_in(shop)
 

@@ -36,7 +36,7 @@ def read_until(sock, text):
         received += more
 
 
-class Scene:
+class Scenario:
     """The sidecar and the clients are on one machine. The test acts as the servers on another machine."""
 
     def __init__(self, stack):
@@ -81,36 +81,36 @@ class Scene:
 
 
 @pytest.fixture
-def scene():
+def scenario():
     with contextlib.ExitStack() as stack:
-        yield Scene(stack)
+        yield Scenario(stack)
 
 
-def test_requests_to_a_vanished_machine_end_and_those_to_a_slow_server_do_not(scene):
-    unread, unread_server = scene.begin(SLOW, "pooled", LARGE)
-    unread_http2, unread_http2_server = scene.begin(SLOW, "http2", LARGE)
-    unread_directly, unread_directly_server = scene.begin_directly(SLOW, LARGE)
-    late, late_server = scene.begin(SLOW, "pooled", b"the end")
+def test_requests_to_a_vanished_machine_end_and_those_to_a_slow_server_do_not(scenario):
+    unread, unread_server = scenario.begin(SLOW, "pooled", LARGE)
+    unread_http2, unread_http2_server = scenario.begin(SLOW, "http2", LARGE)
+    unread_directly, unread_directly_server = scenario.begin_directly(SLOW, LARGE)
+    late, late_server = scenario.begin(SLOW, "pooled", b"the end")
 
     waiting = []
     for kind in "pooled", "http2":
-        client, server = scene.begin(GONE, kind)
+        client, server = scenario.begin(GONE, kind)
         read_until(server, b"payment")
         waiting.append(client)
-    pipelined, server = scene.begin(GONE, "pipelined", None)
+    pipelined, server = scenario.begin(GONE, "pipelined", None)
     read_until(server, b"\r\n\r\n")
-    download, server = scene.begin(GONE, "pooled")
+    download, server = scenario.begin(GONE, "pooled")
     read_until(server, b"payment")
     server.sendall(OK[:-1])
     download.wire.fill()
-    direct, _ = scene.begin_directly(GONE, b"payment")
-    reusing, server = scene.begin(GONE, "pooled")
+    direct, _ = scenario.begin_directly(GONE, b"payment")
+    reusing, server = scenario.begin(GONE, "pooled")
     read_until(server, b"payment")
-    waiting.append(scene.begin(GONE, "pooled", LARGE)[0])
+    waiting.append(scenario.begin(GONE, "pooled", LARGE)[0])
     server.sendall(OK)
     assert reusing.response().status == 200
 
-    ip(scene.far, f"address del {GONE}/24 dev far")
+    ip(scenario.far, f"address del {GONE}/24 dev far")
     reusing.send(request_bytes(f"/{GONE}/pooled", method="POST", body=b"payment"))
     for client in *waiting, reusing:
         response = client.response()

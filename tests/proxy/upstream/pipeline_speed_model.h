@@ -15,7 +15,7 @@
 
 namespace outrider::proxy {
 
-struct SpeedScene {
+struct SpeedScenario {
     int clients = 16;
     Duration think{};  // mean pause between requests
 
@@ -45,8 +45,8 @@ class SpeedModel {
         double pipelined_share = 0;
     };
 
-    SpeedModel(const SpeedScene& first, std::uint64_t seed) : scene(first), random_(seed) {
-        for (int i = 0; i < scene.clients; ++i)
+    SpeedModel(const SpeedScenario& first, std::uint64_t seed) : scenario(first), random_(seed) {
+        for (int i = 0; i < scenario.clients; ++i)
             think();
         freeze();
     }
@@ -65,7 +65,7 @@ class SpeedModel {
                 .pipelined_share = pipelined_ / static_cast<double>(latencies_.size())};
     }
 
-    SpeedScene scene;
+    SpeedScenario scenario;
     std::vector<PipelineSpeed::Verdict> verdicts;
     int failures = 0;
 
@@ -88,10 +88,10 @@ class SpeedModel {
         events_.emplace(now_ + delay, std::move(event));
     }
     void think() {
-        after(uniform({}, 2 * scene.think, random_), [this] { send(); });
+        after(uniform({}, 2 * scenario.think, random_), [this] { send(); });
     }
     void freeze() {
-        cpu_free_at_ = std::max(cpu_free_at_, now_) + scene.freeze;
+        cpu_free_at_ = std::max(cpu_free_at_, now_) + scenario.freeze;
         after(uniform({}, std::chrono::seconds(2), random_), [this] { freeze(); });
     }
 
@@ -99,7 +99,7 @@ class SpeedModel {
         const JobRef job = std::make_shared<Job>();
         job->began = now_;
         Connection& shortest = *std::ranges::min_element(connections_, {}, &Connection::depth);
-        if (scene.only_pooled || speed_.prefers_pooled()) {
+        if (scenario.only_pooled || speed_.prefers_pooled()) {
             job->group = PipelineGroup::kPooled;
         } else if (shortest.depth != 0) {
             job->group = speed_.assign(now_);
@@ -108,23 +108,23 @@ class SpeedModel {
             job->connection = &shortest;
             ++shortest.depth;
         } else {
-            job->failed = pooled_ >= scene.pooled_max;
+            job->failed = pooled_ >= scenario.pooled_max;
             if (job->failed) {
                 respond(job);
                 return;
             }
             ++pooled_;
         }
-        after(scene.round_trip / 2, [this, job] {
+        after(scenario.round_trip / 2, [this, job] {
             if (job->connection != nullptr) job->connection->at_server.push_back(job);
-            if (job->connection == nullptr || scene.concurrent || job->connection->at_server.size() == 1)
+            if (job->connection == nullptr || scenario.concurrent || job->connection->at_server.size() == 1)
                 handle(job);
         });
     }
 
     void handle(const JobRef& job) {
-        cpu_free_at_ = std::max(cpu_free_at_, now_) + uniform(scene.cpu / 2, scene.cpu * 3 / 2, random_);
-        const double wait = nanos_of(scene.wait) * std::pow(scene.spread, 2 * random_.unit() - 1);
+        cpu_free_at_ = std::max(cpu_free_at_, now_) + uniform(scenario.cpu / 2, scenario.cpu * 3 / 2, random_);
+        const double wait = nanos_of(scenario.wait) * std::pow(scenario.spread, 2 * random_.unit() - 1);
         after(cpu_free_at_ - now_ + duration_of_nanos(wait), [this, job] {
             job->handled = true;
             if (job->connection == nullptr) {
@@ -134,12 +134,12 @@ class SpeedModel {
             std::deque<JobRef>& queue = job->connection->at_server;
             for (; !queue.empty() && queue.front()->handled; queue.pop_front())
                 respond(queue.front());
-            if (!queue.empty() && !scene.concurrent) handle(queue.front());
+            if (!queue.empty() && !scenario.concurrent) handle(queue.front());
         });
     }
 
     void respond(const JobRef& job) {
-        after(scene.round_trip / 2, [this, job] {
+        after(scenario.round_trip / 2, [this, job] {
             if (job->connection != nullptr) {
                 --job->connection->depth;
                 ++pipelined_;

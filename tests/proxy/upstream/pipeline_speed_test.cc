@@ -10,16 +10,16 @@ namespace {
 using namespace std::chrono_literals;
 
 TEST(PipelineSpeed, WaitingHandlersAreAsFastAsPooledAfterTwoSeconds) {
-    const SpeedScene scenes[] = {{.wait = 20ms},
+    const SpeedScenario scenarios[] = {{.wait = 20ms},
                                  {.clients = 3, .wait = 20ms},
                                  {.clients = 128, .wait = 20ms},
                                  {.clients = 500, .think = 1s, .wait = 20ms},
                                  {.wait = 20ms, .round_trip = 20ms},
                                  {.wait = 20ms, .freeze = 100ms}};
-    for (std::size_t i = 0; i < std::size(scenes); ++i) {
-        SpeedScene pooled = scenes[i];
+    for (std::size_t i = 0; i < std::size(scenarios); ++i) {
+        SpeedScenario pooled = scenarios[i];
         pooled.only_pooled = true;
-        SpeedModel model(scenes[i], i);
+        SpeedModel model(scenarios[i], i);
         model.run(2s);
         EXPECT_LE(model.run(1s).median_ms, 1.1 * SpeedModel(pooled, i).run(1s).median_ms) << "scene " << i;
         EXPECT_EQ(model.verdicts.size(), 1U) << "scene " << i;
@@ -27,15 +27,15 @@ TEST(PipelineSpeed, WaitingHandlersAreAsFastAsPooledAfterTwoSeconds) {
 }
 
 TEST(PipelineSpeed, FastDistantConcurrentAndBusyServersStayPipelined) {
-    const SpeedScene scenes[] = {{.freeze = 50ms},
+    const SpeedScenario scenarios[] = {{.freeze = 50ms},
                                  {.round_trip = 20ms},
                                  {.clients = 3, .round_trip = 20ms},
                                  {.clients = 200, .think = 100ms, .round_trip = 20ms, .freeze = 50ms},
                                  {.concurrent = true, .wait = 20ms},
                                  {.cpu = 2ms},
                                  {.clients = 128, .cpu = 300us}};
-    for (std::size_t i = 0; i < std::size(scenes); ++i) {
-        SpeedModel model(scenes[i], i);
+    for (std::size_t i = 0; i < std::size(scenarios); ++i) {
+        SpeedModel model(scenarios[i], i);
         EXPECT_GE(model.run(5s).pipelined_share, 0.9) << "scene " << i;
         EXPECT_TRUE(model.verdicts.empty()) << "scene " << i;
     }
@@ -63,7 +63,7 @@ TEST(PipelineSpeed, AServerThatRefusesFurtherConnectionsStaysPipelined) {
 TEST(PipelineSpeed, RefusalsEndTheSwitchToPooledConnections) {
     SpeedModel model({.wait = 20ms, .round_trip = 20ms}, 1);
     model.run(2s);
-    model.scene.pooled_max = 12;
+    model.scenario.pooled_max = 12;
     model.run(3s);
     EXPECT_EQ(model.verdicts.size(), 2U);
 }
@@ -71,11 +71,11 @@ TEST(PipelineSpeed, RefusalsEndTheSwitchToPooledConnections) {
 TEST(PipelineSpeed, FollowsHandlersThatBeginAndStopToWait) {
     SpeedModel model({.cpu = 300us}, 1);
     model.run(2s);
-    model.scene.wait = 20ms;
+    model.scenario.wait = 20ms;
     model.run(2s);
     EXPECT_EQ(model.run(1s).pipelined_share, 0);
-    model.scene.wait = 0ms;
-    model.scene.cpu = 100us;
+    model.scenario.wait = 0ms;
+    model.scenario.cpu = 100us;
     model.run(2s);
     EXPECT_GE(model.run(1s).pipelined_share, 0.9);
     ASSERT_EQ(model.verdicts.size(), 2U);
@@ -87,7 +87,7 @@ TEST(PipelineSpeed, ComparesRarelyButAtLeastOnceAnHour) {
     model.run(1h);
     EXPECT_LE(model.run(2h).pipelined_share, 0.005);
     EXPECT_EQ(model.verdicts.size(), 1U);
-    model.scene.concurrent = true;
+    model.scenario.concurrent = true;
     model.run(1h);
     EXPECT_GE(model.run(5min).pipelined_share, 0.9);
 }

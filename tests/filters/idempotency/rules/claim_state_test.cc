@@ -16,7 +16,7 @@ using enum ClaimEffect;
 
 // Pairs a request's state with what its store and its timer know. The store and the timer see only events and
 // effects.
-struct Scene {
+struct Scenario {
     enum Call { kNoCall, kFirstClaim, kSecondClaim, kSettlement };
 
     ClaimState state;
@@ -42,8 +42,8 @@ struct Scene {
         return events;
     }
 
-    Scene after(ClaimEvent event) const {
-        Scene next = *this;
+    Scenario after(ClaimEvent event) const {
+        Scenario next = *this;
         next.state = next_claim_state(state, event).next;
         if (event == kGranted || event == kRefused || event == kDisplaced || event == kSettled)
             next.call = kNoCall;
@@ -54,8 +54,8 @@ struct Scene {
         return next;
     }
 
-    Scene after(ClaimEffect effect) const {
-        Scene next = *this;
+    Scenario after(ClaimEffect effect) const {
+        Scenario next = *this;
         if (effect == kClaim) next.call = kFirstClaim;
         if (effect == kClaimAgain) next.call = kSecondClaim;
         if (effect == kSettle || effect == kConfirmRelease) next.call = kSettlement;
@@ -67,22 +67,22 @@ struct Scene {
 
 struct Step {
     std::string path;  // the numbers of its events
-    Scene from;
+    Scenario from;
     ClaimEvent event;
     ClaimEffect effect = next_claim_state(from.state, event).effect;
-    Scene before_effect = from.after(event);
-    Scene to = before_effect.after(effect);
+    Scenario before_effect = from.after(event);
+    Scenario to = before_effect.after(effect);
 };
 
 // Returns every step from every reachable Scene. Each path, however long, consists of these steps.
 std::vector<Step> all_steps() {
     std::vector<Step> steps;
-    std::set<decltype(Scene{}.key())> seen{Scene{}.key()};
-    for (std::deque<std::pair<std::string, Scene>> open{{"events", Scene{}}}; !open.empty();
+    std::set<decltype(Scenario{}.key())> seen{Scenario{}.key()};
+    for (std::deque<std::pair<std::string, Scenario>> open{{"events", Scenario{}}}; !open.empty();
          open.pop_front()) {
-        const auto& [path, scene] = open.front();
-        for (const ClaimEvent event : scene.possible_events()) {
-            const Step step{path + " " + std::to_string(static_cast<int>(event)), scene, event};
+        const auto& [path, scenario] = open.front();
+        for (const ClaimEvent event : scenario.possible_events()) {
+            const Step step{path + " " + std::to_string(static_cast<int>(event)), scenario, event};
             if (seen.insert(step.to.key()).second) open.emplace_back(step.path, step.to);
             steps.push_back(step);
         }
@@ -125,17 +125,17 @@ TEST(ClaimState, EachGrantedClaimIsSettledOnceUnlessTheRequestGivesUp) {
 
 TEST(ClaimState, AtMostOneCallIsOutstandingAndNoneAtTheEnd) {
     for (const Step& step : all_steps()) {
-        const bool calls = Scene{}.after(step.effect).call != Scene::kNoCall;
-        ASSERT_FALSE(calls && step.before_effect.call != Scene::kNoCall) << step.path;
-        ASSERT_FALSE(step.effect == kCancelClaim && step.to.call != Scene::kFirstClaim) << step.path;
-        ASSERT_FALSE(step.to.state.phase == ClaimPhase::kDone && step.to.call != Scene::kNoCall) << step.path;
+        const bool calls = Scenario{}.after(step.effect).call != Scenario::kNoCall;
+        ASSERT_FALSE(calls && step.before_effect.call != Scenario::kNoCall) << step.path;
+        ASSERT_FALSE(step.effect == kCancelClaim && step.to.call != Scenario::kFirstClaim) << step.path;
+        ASSERT_FALSE(step.to.state.phase == ClaimPhase::kDone && step.to.call != Scenario::kNoCall) << step.path;
     }
 }
 
 TEST(ClaimState, EachWaitHasACallOrATimerThatEndsIt) {
     for (const Step& step : all_steps()) {
         const ClaimState& state = step.to.state;
-        if (step.to.call != Scene::kNoCall) continue;
+        if (step.to.call != Scenario::kNoCall) continue;
         ASSERT_FALSE(state.is_waiting() && step.to.has_claim && !step.to.timer_runs) << step.path;
         ASSERT_FALSE(state.is_owner() && state.plan != kSendLater && !step.to.has_claim) << step.path;
         ASSERT_FALSE(step.to.reported && state.phase != ClaimPhase::kDone) << step.path;

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "cli/demo/examples.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 namespace {

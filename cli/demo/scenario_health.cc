@@ -1,7 +1,7 @@
 // Shows that health checks take a hanging replica out of rotation, and bring it back. Two sidecars are in
 // front of the same three ledgers, and only one of them has health checks.
 #include "cli/demo/examples.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 namespace {

@@ -1,6 +1,6 @@
 // Shows that a payment with an idempotency key is processed once, even across a kill -9 of the sidecar.
 #include "cli/demo/examples.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 

@@ -53,7 +53,7 @@ FEATURES = {
 }
 
 
-class Scene(collections.namedtuple("Scene", "store on_unknown feature application fault")):
+class Scenario(collections.namedtuple("Scene", "store on_unknown feature application fault")):
     def __str__(self):
         return " ".join(self)
 
@@ -75,17 +75,17 @@ class World(contextlib.ExitStack):
     """The processes of a scenario. There is one replica with a `log` store, and there are two with any other
     store."""
 
-    def start(self, scene):
-        self.scene = scene
+    def start(self, scenario):
+        self.scenario = scenario
         self.faults = []
         self.postgres = self.run(Postgres())
         self.create_tables()
-        self.store = self.enter_context(Redis()) if scene.store == "redis" else self.postgres
-        self.control_plane = self.enter_context(OutriderCluster(1)) if scene.feature == "leader" else None
-        self.replicas = [self.start_replica(number) for number in range(1 if scene.store == "log" else 2)]
+        self.store = self.enter_context(Redis()) if scenario.store == "redis" else self.postgres
+        self.control_plane = self.enter_context(OutriderCluster(1)) if scenario.feature == "leader" else None
+        self.replicas = [self.start_replica(number) for number in range(1 if scenario.store == "log" else 2)]
         self.sidecars = [replica.sidecar for replica in self.replicas]
         ports = [sidecar.port for sidecar in self.sidecars]
-        if scene.feature == "front":
+        if scenario.feature == "front":
             body = route(cluster="shop", upstream_deduplicates=True, retry={}) + cluster("shop", *ports)
             self.sidecars.append(self.run(Sidecar(body)))
             ports = [self.sidecars[-1].port]
@@ -101,16 +101,16 @@ class World(contextlib.ExitStack):
 
     def create_tables(self):
         self.postgres.sql(audited_shop.TABLES)
-        if self.scene.on_unknown == "reexecute":
+        if self.scenario.on_unknown == "reexecute":
             self.postgres.sql(audited_shop.UNIQUE_INDEX)
 
     def make_shop(self):
-        variables = {"HTTP2": 1} if self.scene.feature == "http2" else {}
-        return audited_shop.AuditedShop(audited_shop.SERVERS[self.scene.application], self.postgres,
+        variables = {"HTTP2": 1} if self.scenario.feature == "http2" else {}
+        return audited_shop.AuditedShop(audited_shop.SERVERS[self.scenario.application], self.postgres,
                                         **variables)
 
     def sidecar_body(self, shop):
-        _, on_unknown, feature, *_ = self.scene
+        _, on_unknown, feature, *_ = self.scenario
         upstream = {"http2": {"protocol": "http2"}, "leader": {"health": {"path": "/healthz"}}}
         return (keyed_route(idempotency={"on_unknown": on_unknown}, match={"path": "/pay"},
                             upstream_deduplicates=on_unknown == "reexecute", **FEATURES[feature])
@@ -119,23 +119,23 @@ class World(contextlib.ExitStack):
 
     def make_payers(self, ports):
         # A decline is no rejection if an earlier attempt may have taken effect, as with these two settings.
-        resends = self.scene.on_unknown == "reexecute" or self.scene.feature == "retry"
+        resends = self.scenario.on_unknown == "reexecute" or self.scenario.feature == "retry"
         return Payers(ports, RATE, repeats=True, two_callers=True,
-                      reencodes=self.scene.on_unknown == "exactly-once",
+                      reencodes=self.scenario.on_unknown == "exactly-once",
                       corrects=not resends)
 
     def receipts(self):
         return audited_shop.receipts_of(self.postgres)
 
     def store_settings(self):
-        if self.scene.store == "log":
+        if self.scenario.store == "log":
             return {"kind": "log", "path": "./keys"}
-        return {"url": self.store.url if self.scene.store == "redis" else self.postgres.url()}
+        return {"url": self.store.url if self.scenario.store == "redis" else self.postgres.url()}
 
     def start_replica(self, number):
         shop = self.run(self.make_shop())
         sidecar = Sidecar(self.sidecar_body(shop), workers=WORKERS,
-                          drain={"timeout": f"{DRAIN_SECONDS}s" if self.scene.fault == "sigterm" else "30s"})
+                          drain={"timeout": f"{DRAIN_SECONDS}s" if self.scenario.fault == "sigterm" else "30s"})
         if self.control_plane:
             sidecar.body += (
                 toml_table("[node]", {"name": f"shop-{number}", "state": str(sidecar.directory / "state")})
@@ -201,7 +201,7 @@ class World(contextlib.ExitStack):
         (shop.directory / "hold").unlink()
 
     def unread(self, shop):
-        return shop.unread_connections() * (BATCH_ITEMS if self.scene.feature == "batch" else 1)
+        return shop.unread_connections() * (BATCH_ITEMS if self.scenario.feature == "batch" else 1)
 
     def kill(self, shop, *processes):
         """Kills processes of the shop's replica, as if simultaneously."""
@@ -356,62 +356,62 @@ FAULTS = {fault.__name__: fault for fault in
 # ---- scenarios ---------------------------------------------------------------------------------------------
 
 
-def valid_scenes():
+def valid_scenarios():
     policies = "reject", "reexecute", "exactly-once"
     values = ("log", "redis", "postgres"), policies, FEATURES, audited_shop.SERVERS
-    return [scene for scene in map(Scene._make, itertools.product(*values, FAULTS)) if scene.is_valid()]
+    return [scenario for scenario in map(Scenario._make, itertools.product(*values, FAULTS)) if scenario.is_valid()]
 
 
-def pairs_of(scene):
-    return set(itertools.combinations(scene, 2))
+def pairs_of(scenario):
+    return set(itertools.combinations(scenario, 2))
 
 
-def chosen_scenes(seed):
+def chosen_scenarios(seed):
     """Greedily picks scenarios until all pairs of values are covered. gunicorn does not support HTTP/2, so
     Node replaces it in those scenarios."""
-    candidates = valid_scenes()
+    candidates = valid_scenarios()
     random.Random(seed).shuffle(candidates)
     uncovered = set().union(*map(pairs_of, candidates))
     chosen = []
 
     def choose(among):
-        chosen.append(max(among, key=lambda scene: len(pairs_of(scene) & uncovered)))
+        chosen.append(max(among, key=lambda scenario: len(pairs_of(scenario) & uncovered)))
         uncovered.difference_update(pairs_of(chosen[-1]))
 
     for feature, fault in itertools.product(FEATURES, FAULTS):
         wanted = ("reject", feature, "node" if feature == "http2" else "threads", fault)
-        if matching := [scene for scene in candidates if scene[1:] == wanted]:
+        if matching := [scenario for scenario in candidates if scenario[1:] == wanted]:
             choose(matching)
     while uncovered:
         choose(candidates)
     return chosen
 
 
-def play(scene, kind=World):
+def play(scenario, kind=World):
     """Returns a summary of the scenario, and its violations."""
     assert not clock.is_virtual(), "the shops write the time of the machine, so mark the test as realtime"
     with kind() as world:
-        world.start(scene)
+        world.start(scenario)
         clock.sleep(1)
-        FAULTS[scene.fault](world)
+        FAULTS[scenario.fault](world)
         clock.sleep(2)
         payments = world.payers.finish(SERVED_WITHIN)
         violations = audit(payments, world.receipts(),
                            audited_shop.executions_of(one.shop for one in world.replicas), world.faults,
                            audited_shop.listed_for_operator(world.sidecars[0]),
-                           exactly_once=scene.on_unknown != "reject")
+                           exactly_once=scenario.on_unknown != "reject")
         for sidecar in world.sidecars:
             if violations:
                 print(f"log of port {sidecar.port}:\n{sidecar.log(2000)}", file=sys.stderr)
             terminate(sidecar)
     unserved = sum(payment.served is None for payment in payments)
-    summary = f"{scene}: {len(payments)} payments, {unserved} not served, {len(violations)} violations"
+    summary = f"{scenario}: {len(payments)} payments, {unserved} not served, {len(violations)} violations"
     return summary, violations
 
 
-def play_in_child(scene):
-    done = subprocess.run([sys.executable, "-m", "soak.audit_scenes", *scene], capture_output=True, text=True)
-    print(f"FAILED {scene}\n{done.stdout}{done.stderr}" if done.returncode else done.stdout, end="",
+def play_in_child(scenario):
+    done = subprocess.run([sys.executable, "-m", "soak.audit_scenes", *scenario], capture_output=True, text=True)
+    print(f"FAILED {scenario}\n{done.stdout}{done.stderr}" if done.returncode else done.stdout, end="",
           flush=True)
     return done.returncode == 0
 
@@ -422,21 +422,21 @@ def main():
     parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="scenes at once")
     parser.add_argument("--list", action="store_true", help="only names the scenes")
     options = parser.parse_args()
-    among = valid_scenes() if len(options.words) == len(Scene._fields) else chosen_scenes(SEED)
-    scenes = [scene for scene in among if set(options.words) <= set(scene)]
-    if not scenes:
+    among = valid_scenarios() if len(options.words) == len(Scenario._fields) else chosen_scenarios(SEED)
+    scenarios = [scenario for scenario in among if set(options.words) <= set(scenario)]
+    if not scenarios:
         parser.error("no scene has all these words; --list names the scenes")
     if options.list:
-        print(*scenes, sep="\n")
+        print(*scenarios, sep="\n")
         return 0
-    if len(scenes) == 1:
-        summary, violations = play(scenes[0])
+    if len(scenarios) == 1:
+        summary, violations = play(scenarios[0])
         print(summary, *violations[:2], sep="\n")
         return int(bool(violations))
     with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-        passed = sum(pool.map(play_in_child, scenes))
-    print(f"{passed} passed, {len(scenes) - passed} failed")
-    return int(passed != len(scenes))
+        passed = sum(pool.map(play_in_child, scenarios))
+    print(f"{passed} passed, {len(scenarios) - passed} failed")
+    return int(passed != len(scenarios))
 
 
 if __name__ == "__main__":

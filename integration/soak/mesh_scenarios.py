@@ -154,8 +154,8 @@ def two_processes_of_one_name_never_both_lead(network, start):
                "a leader with the vote of that name")
 
 
-SCENES = {scene.__name__: scene
-          for scene in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
+SCENARIOS = {scenario.__name__: scenario
+          for scenario in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
                         blocked_udp_is_reported_and_news_still_comes,
                         two_processes_of_one_name_never_both_lead)}
 
@@ -169,7 +169,7 @@ def main():
     network = links.Network(5)
     with running() as start:
         try:
-            SCENES[sys.argv[1]](network, start)
+            SCENARIOS[sys.argv[1]](network, start)
         except AssertionError:
             print(*(process.log(2500) for process in RUNNING), sep="\n")
             raise

@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "cli/demo/examples.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 namespace {

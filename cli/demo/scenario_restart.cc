@@ -3,7 +3,7 @@
 // The requests begin after the kill. A payment in flight at the kill would get 502, because no proxy can know
 // whether that payment took effect.
 #include "cli/demo/examples.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 namespace {

@@ -8,7 +8,7 @@
 #include "base/json/document.h"
 #include "cli/demo/examples.h"
 #include "cli/demo/fleet.h"
-#include "cli/demo/scenes.h"
+#include "cli/demo/scenarios.h"
 
 namespace outrider::cli::tour {
 namespace {
@@ -22,7 +22,7 @@ std::string text_of_step(const Process& command, const std::string& step) {
         const auto json = json::parse_document(line);
         if (json.is_object() && json.value("step", "") == step) return json.value("text", "");
     }
-    throw SceneFailure{.reason =
+    throw ScenarioFailure{.reason =
                            fmt::format("the rollout did not end as \"{}\":\n{}", step, command.output())};
 }
 
