@@ -26,10 +26,10 @@ LoadPlan crowd(const Sidecar& sidecar, std::function<http::FetchRequest(std::siz
 }
 
 std::size_t calls_for_payments(Stage& stage, const Sidecar& sidecar, const Ledger& ledger) {
-    const std::size_t booked_before = ledger.booked();
+    const std::size_t executed_before = ledger.executed();
     const Load payments(crowd(sidecar, [](std::size_t) { return payment_request("batch"); }));
     check(stage.finish(payments).failed == 0, "payments failed");
-    check(ledger.booked() - booked_before == kCrowdRequests,
+    check(ledger.executed() - executed_before == kCrowdRequests,
           "the ledger did not process each payment exactly once");
     return metric(sidecar.admin_port, R"(outrider_upstream_attempts_total{cluster="writes")");
 }

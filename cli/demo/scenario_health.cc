@@ -53,9 +53,9 @@ void show_health(Stage& stage) {
         seconds_since(thawed_at));
     const auto payment = [](std::size_t) { return payment_request("health"); };
     stage.finish(Load({.port = checking.port, .request = payment, .total = kRequests}));
-    report("the next payments", "the replicas processed {}, {} and {}", ledgers[0].booked(),
-           ledgers[1].booked(), victim.booked());
-    check(victim.booked() > 0, "the recovered replica got no requests");
+    report("the next payments", "the replicas processed {}, {} and {}", ledgers[0].executed(),
+           ledgers[1].executed(), victim.executed());
+    check(victim.executed() > 0, "the recovered replica got no requests");
 }
 
 }  // namespace outrider::cli::tour

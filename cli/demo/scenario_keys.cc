@@ -13,7 +13,7 @@ void show_keys(Stage& stage) {
 
     for (int i = 0; i < 3; ++i)
         ask(ledger.port, payment);
-    const std::size_t booked_without = ledger.booked();
+    const std::size_t executed_without = ledger.executed();
 
     say("Before the third attempt, the sidecar gets kill -9 and restarts.");
     const HttpResponse first = ask(sidecar.port, payment);
@@ -22,14 +22,14 @@ void show_keys(Stage& stage) {
     sidecar.process.start();
     stage.wait_until_ready(sidecar);
     const HttpResponse third = ask(sidecar.port, payment);
-    const std::size_t booked_with = ledger.booked() - booked_without;
+    const std::size_t executed_with = ledger.executed() - executed_without;
     const bool replayed = second.body == first.body && third.body == first.body;
 
-    report("without Outrider", "{} processed", booked_without);
-    report("with Outrider", "{} processed; the client got {}, {} and {}, with {}", booked_with, first.status,
+    report("without Outrider", "{} processed", executed_without);
+    report("with Outrider", "{} processed; the client got {}, {} and {}, with {}", executed_with, first.status,
            second.status, third.status, replayed ? "the same body" : "different bodies");
-    check(booked_without == 3, "without Outrider, the ledger did not process every duplicate");
-    check(booked_with == 1, "the payment was not processed exactly once");
+    check(executed_without == 3, "without Outrider, the ledger did not process every duplicate");
+    check(executed_with == 1, "the payment was not processed exactly once");
     check(replayed, "a retry did not get the stored response");
 }
 

@@ -75,7 +75,7 @@ LoadPlan payments_through(const Member& member, const std::string& reference, st
 }
 
 // Sends payments through a follower, and returns the token with which the leader processed them.
-std::uint64_t book_payments(Stage& stage, const Member& follower, const std::string& reference) {
+std::uint64_t send_payments(Stage& stage, const Member& follower, const std::string& reference) {
     const Tally tally = stage.finish(Load(payments_through(follower, reference, kPaymentsPerLeader)));
     const std::vector<std::uint64_t> tokens = tokens_in_journal(stage, reference);
     check(tally.failed == 0, fmt::format("{} of {} payments failed", tally.failed, tally.total()));
@@ -115,11 +115,11 @@ void show_leader(Stage& stage) {
     const Member& follower = other_than(first, members);
     say("The sidecars elect {}. Clients send their payments to {}.", first.sidecar.process.name(),
         follower.sidecar.process.name());
-    const std::uint64_t old_token = book_payments(stage, follower, "first");
+    const std::uint64_t old_token = send_payments(stage, follower, "first");
 
     say("The leader's service freezes with a payment in flight, and its sidecar gets kill -9.");
     kill_with_write_in_flight(stage, first);
-    const std::uint64_t new_token = book_payments(stage, follower, "next");
+    const std::uint64_t new_token = send_payments(stage, follower, "next");
     check(new_token > old_token, "the next leader's token is not higher");
 
     const Member& next = wait_for_leader(stage, members);
@@ -127,14 +127,14 @@ void show_leader(Stage& stage) {
         next.sidecar.process.name());
     first.ledger.process.thaw();
     std::size_t refused = 0;
-    std::size_t booked = 0;
+    std::size_t executed = 0;
     stage.wait_for("the late write", [&] {
         refused = first.ledger.refused_for_old_token();
-        booked = tokens_in_journal(stage, "late").size();
-        return refused + booked > 0;
+        executed = tokens_in_journal(stage, "late").size();
+        return refused + executed > 0;
     });
-    report("the late write", "{} rejected for its outdated token, {} processed", refused, booked);
-    check(booked == 0, "the old leader's late write was processed");
+    report("the late write", "{} rejected for its outdated token, {} processed", refused, executed);
+    check(executed == 0, "the old leader's late write was processed");
 }
 
 }  // namespace outrider::cli::tour

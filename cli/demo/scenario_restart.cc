@@ -41,7 +41,7 @@ void show_restart(Stage& stage) {
            seconds_of(with.longest));
     check(without.failed > 0, "no request failed without the sidecar");
     check(with.failed == 0, "requests failed instead of waiting");
-    check(ledger.booked() == kRequests / 2, "the ledger did not process each payment exactly once");
+    check(ledger.executed() == kRequests / 2, "the ledger did not process each payment exactly once");
 }
 
 }  // namespace outrider::cli::tour

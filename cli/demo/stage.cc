@@ -42,7 +42,7 @@ bool is_free_for_udp(Port port) {
 
 }  // namespace
 
-std::size_t Ledger::booked() const {
+std::size_t Ledger::executed() const {
     return observed_by(*this, "last_transfer");
 }
 

@@ -20,7 +20,7 @@ struct Ledger {
     Port port = 0;
 
     // Asks the ledger how many transfers it has executed.
-    std::size_t booked() const;
+    std::size_t executed() const;
 
     // Asks the ledger how many writes it has refused for an outdated fencing token.
     std::size_t refused_for_old_token() const;

@@ -182,7 +182,7 @@ class ServiceList {
             "<span>State</span><span>Ready</span><span>Version</span></div>";
         std::size_t listed = 0;
         for (; listed < services.size() && out_.size() < kLinesBytesMax; ++listed) {
-            const bool unwell = services[listed].severity != Severity::kWell;
+            const bool unwell = services[listed].severity != Severity::kHealthy;
             add(services[listed], services.size() == 1 || (unwell && listed < kServicesOpenMax));
         }
         out_ += "</div>";
@@ -199,7 +199,7 @@ class ServiceList {
             R"(<details id="{0}:{1}"{2}><summary><span>{1}</span><span class="dot {3}">{4}</span>)"
             R"(<span class="wide">{5} of {6}</span><span class="wide">{7}</span></summary><div class="inside">)",
             name_of(service.severity), html_text(service.name), open ? " open" : "",
-            service.sidecars.empty() && service.severity == Severity::kWell ? "soft"
+            service.sidecars.empty() && service.severity == Severity::kHealthy ? "soft"
                                                                             : css_class_of(service.severity),
             service_state(service, problems), rollout::with_commas(service.ready),
             rollout::with_commas(service.sidecars.size()),

@@ -17,10 +17,10 @@ struct Fleet {
     // The list of one service's vanished sidecars has at most this length.
     static constexpr std::size_t kVanishedMax = 100;
 
-    enum class Severity : std::uint8_t { kFailing, kWarning, kWell };  // worst first
+    enum class Severity : std::uint8_t { kFailing, kWarning, kHealthy };  // worst first
     struct Sidecar {
         std::string name;
-        Severity severity = Severity::kWell;
+        Severity severity = Severity::kHealthy;
         std::string address;
         std::string outrider;  // the program's version
 
@@ -47,7 +47,7 @@ struct Fleet {
     };
     struct Service {
         std::string name;
-        Severity severity = Severity::kWell;
+        Severity severity = Severity::kHealthy;
         std::uint64_t version = 0;  // the current one
 
         // Describes the rollout in progress or a damaged key. It is empty if there is neither.

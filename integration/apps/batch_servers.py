@@ -16,8 +16,8 @@ import subprocess
 import urllib.parse
 
 HERE = pathlib.Path(__file__).resolve().parent
-RECIPES = HERE.parents[1] / "docs" / "guides"
-RECIPE_PORT = 8080
+GUIDES = HERE.parents[1] / "docs" / "guides"
+GUIDE_PORT = 8080
 # scripts/setup installs MLflow and llama.cpp from conda-forge into this directory.
 MODELS = "/usr/local/lib/outrider-tests/models/bin"
 NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
@@ -68,11 +68,11 @@ class Server:
     def prepare(self):
         """Creates the database or table that the guide writes to."""
 
-    def recipe(self, language, sidecar_port):
+    def guide(self, language, sidecar_port):
         """Returns the guide's last block of that language, with this run's ports."""
-        page = (RECIPES / f"{self.name}.md").read_text()
+        page = (GUIDES / f"{self.name}.md").read_text()
         block = re.findall(rf"^```{language}\n(.*?)^```$", page, re.M | re.S)[-1]
-        ports = {RECIPE_PORT: sidecar_port, self.default_port: self.port}
+        ports = {GUIDE_PORT: sidecar_port, self.default_port: self.port}
         return re.sub(r"127\.0\.0\.1:(\d+)", lambda found: f"127.0.0.1:{ports[int(found[1])]}", block)
 
     def client_command(self):

@@ -73,7 +73,7 @@ class Front(Sidecar):
 
     def __init__(self, server, more="", form="JSONCompactEachRow"):
         self.server, self.more, self.calls_before = server, more, 0
-        super().__init__("", listeners=lambda _: server.recipe("toml", self.port)
+        super().__init__("", listeners=lambda _: server.guide("toml", self.port)
                          .replace("{ format", "{ " + more + "format").replace("JSONCompactEachRow", form)
                          .replace("[route.batch]\n", "[route.batch]\n" + more.replace(", ", "\n")))
 
@@ -135,7 +135,7 @@ def name(value):
 def test_documented_command_works(servers, kind):
     server = servers(kind)
     with Front(server) as front:
-        command = server.recipe("sh", front.port).replace("curl", "curl -sS --fail-with-body --noproxy '*'")
+        command = server.guide("sh", front.port).replace("curl", "curl -sS --fail-with-body --noproxy '*'")
         subprocess.run(command, shell=True, check=True, timeout=DEADLINE)
         assert front.calls() == 1
     if kind in STORES:

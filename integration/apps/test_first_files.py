@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from apps.real_servers import DOCS
-from apps.recipes import configuration
+from apps.guides import configuration
 from harness import Process, accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.idempotency.keyed import assert_replay, listed, post

@@ -9,7 +9,7 @@ import pytest
 
 from apps.real_servers import COMMANDS, PATH, Server, replace_in_files
 from harness import clock
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import Sidecar, ask
 from harness.traffic.resilience import endpoint_of
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CLIENTS = 16
 SECONDS = 8
-(RECIPE,) = Section("pipelining", "Enable pipelining").blocks
+(GUIDE,) = Section("pipelining", "Enable pipelining").blocks
 (ECHO,) = Section("pipelining", "Echo the request ID").blocks
 JARS = ["jctools-core", *(f"netty-{name}" for name in
                           ("buffer", "codec", "codec-http", "common", "resolver", "transport"))]
@@ -70,7 +70,7 @@ def read_items(sidecar, seed):
 def test_each_client_gets_its_own_response(name, more, rng):
     with make_server(name) as server:
         # The harness adds the listener, on a free port.
-        text = RECIPE[RECIPE.index("[[route]]"):]
+        text = GUIDE[GUIDE.index("[[route]]"):]
         text = text.replace(":3000", f":{server.port}").replace("mode =", more + "mode =")
         with Sidecar(text) as sidecar, \
                 concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from apps.real_servers import DOCS
-from apps.recipes import Terminal
+from apps.guides import Terminal
 from harness.sidecar import namespace_or_skip
 
 pytestmark = pytest.mark.unsanitized

@@ -11,7 +11,7 @@ import threading
 
 import pytest
 
-from apps.recipes import configuration
+from apps.guides import configuration
 from harness import Process, clock
 from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, namespace_or_skip, wait_until

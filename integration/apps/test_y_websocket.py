@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from apps.recipes import configuration
+from apps.guides import configuration
 from harness import Process, accepts, clock, free_port, node_environment
 from harness.control.control_plane import ControlPlane
 from harness.sidecar import Sidecar, wait_until

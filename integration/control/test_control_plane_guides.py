@@ -15,7 +15,7 @@ from harness import Process, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.protocols.pki import ROOT
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import namespace_or_skip, wait_until
 
 pytestmark = [pytest.mark.needs("namespaces", "curl"), pytest.mark.unsanitized]
@@ -135,11 +135,11 @@ def machines(new_machine):
 
 
 def add(machine, through):
-    recipe = Section("control-plane-nodes", "Add a node")
-    command, show = recipe.commands
+    guide = Section("control-plane-nodes", "Add a node")
+    command, show = guide.commands
     through.run(command.replace("10.0.0.4", machine.address))
     assert "learner" in through.run(show)
-    machine.set(*recipe.settings)
+    machine.set(*guide.settings)
     machine.control["peers"][machine.control["name"]] = f"{machine.address}:2380"
     start_all(machine)
 
@@ -163,16 +163,16 @@ def restore(machines, source):
 
 def test_move_a_node_and_add_one(machines, new_machine):
     first, second, old = machines
-    recipe, new = Section("control-plane-nodes", "Move a node to a new address"), new_machine(9)
+    guide, new = Section("control-plane-nodes", "Move a node to a new address"), new_machine(9)
     old.halt()
-    (update,) = recipe.commands
+    (update,) = guide.commands
     first.run(update)
     shutil.move(old.data, new.data)
-    recipe.says("update `peer_listen` and `peers` with the current addresses")
+    guide.says("update `peer_listen` and `peers` with the current addresses")
     new.control.update(old.control, peer_listen="10.0.0.9:2380")
     new.control["peers"]["core-2"] = "10.0.0.9:2380"
     start_all(new)
-    recipe.says("You can update the other nodes' config files later.")
+    guide.says("You can update the other nodes' config files later.")
     second.halt()
     start_all(second)
     fourth = new_machine(4)
@@ -182,14 +182,14 @@ def test_move_a_node_and_add_one(machines, new_machine):
 
 
 def test_move_the_only_node(new_machine):
-    recipe = Section("control-plane-nodes", "Move a node to a new address")
+    guide = Section("control-plane-nodes", "Move a node to a new address")
     old, new = new_machine(3), new_machine(9)
     for machine in old, new:
         machine.control.update(name="core-2", peers={"core-2": f"{machine.address}:2380"})
     start_all(old)
     old.run(PUT)
-    recipe.says("update it before you stop it")
-    old.run(recipe.commands[0])
+    guide.says("update it before you stop it")
+    old.run(guide.commands[0])
     old.halt()
     shutil.move(old.data, new.data)
     start_all(new)
@@ -245,10 +245,10 @@ def test_the_majority_is_lost(machines):
 
 @pytest.mark.nightly
 def test_migrate_a_running_control_plane_to_tls(machines):
-    recipe, first = Section("control-plane-tls", "Enable mTLS"), machines[0]
+    guide, first = Section("control-plane-tls", "Enable mTLS"), machines[0]
     for machine in machines:
         shutil.copytree(ROOT.issue(machine.control["name"]).directory, machine.path("/run/identity"))
-        for name, table in tomllib.loads(recipe.blocks[0]).items():
+        for name, table in tomllib.loads(guide.blocks[0]).items():
             machine.file.setdefault(name, {}).update(table)
         machine.probes = machine.file["admin"]["listen"]
     steps = Section("control-plane-tls", "Migrate a running control plane")
@@ -260,12 +260,12 @@ def test_migrate_a_running_control_plane_to_tls(machines):
             start_all(machine)
 
     def ctl_as(caller, words, code=0):
-        own, (check,) = ROOT.issue(caller), recipe.commands
+        own, (check,) = ROOT.issue(caller), guide.commands
         for source, name in (own.ca, "ca.crt"), (own.certificate, "ops.crt"), (own.key, "ops.key"):
             shutil.copy(source, first.path(name))
         return first.run(check.replace("NAME", "core-0").replace("status", words), code)
 
-    assert re.search("leader|follower", ctl_as(recipe.says(f"{DOMAIN}/ops/sa/me"), "status"))
+    assert re.search("leader|follower", ctl_as(guide.says(f"{DOMAIN}/ops/sa/me"), "status"))
     shop = f"{DOMAIN}/shop/sa/web"
     ctl_as(shop, "kv put outrider/registry/shop/a x")
     assert "permission denied" in ctl_as(shop, "kv put outrider/registry/ledger/a x", 1)

@@ -10,7 +10,7 @@ import pytest
 from harness import clock, toml_table
 from harness.clock import DEADLINE
 from harness.control.service import POLL_INTERVAL, says
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import cluster, route, run, wait_until
 
 READS_A_VARIABLE = says("${NAME}")
@@ -115,8 +115,8 @@ def test_a_sidecar_serves_at_once_however_often_it_is_killed(service):
         assert one.start().word() == "one"
 
 
-@pytest.mark.parametrize("cure", ["apply", "undo"])
-def test_a_sidecar_that_cannot_start_with_its_version_is_suspended_until_a_new_one(service, cure):
+@pytest.mark.parametrize("fix", ["apply", "undo"])
+def test_a_sidecar_that_cannot_start_with_its_version_is_suspended_until_a_new_one(service, fix):
     one, = service.start(READS_A_VARIABLE, size=1)
     service.apply(READS_A_VARIABLE, "--now").ends(0)
     restart_without_the_variable(one)
@@ -126,7 +126,7 @@ def test_a_sidecar_that_cannot_start_with_its_version_is_suspended_until_a_new_o
     service.ctl("status").ends(0, " none ", "rejects version 1")
     assert " none " in run("ctl", "--endpoints", service.control_plane.endpoints, "fleet").stdout
     assert one.reload()[0] == 200 and is_suspended(one)
-    (service.apply(says("own"), "--now") if cure == "apply" else service.ctl("undo", "--to", 0)).ends(0)
+    (service.apply(says("own"), "--now") if fix == "apply" else service.ctl("undo", "--to", 0)).ends(0)
     gets_ready(one)
     assert one.word() == "own" and "is not serving" not in alerts(one)
 

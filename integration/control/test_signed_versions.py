@@ -129,8 +129,8 @@ def test_keys_are_added_and_changed_on_a_running_service(service, key, tmp_path)
     first = add(service, gossip=False)
     service.apply(says("one"), "--now").ends(0)
     (tmp_path / "sidecar.toml").write_text(says("one"))
-    recipe, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/signed-versions.md").read_text(), re.S)
-    subprocess.run(["sh", "-ec", recipe], cwd=tmp_path, check=True, timeout=DEADLINE,
+    guide, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/signed-versions.md").read_text(), re.S)
+    subprocess.run(["sh", "-ec", guide], cwd=tmp_path, check=True, timeout=DEADLINE,
                    env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
                         "OUTRIDER_ENDPOINTS": service.control_plane.endpoints})
     old = (tmp_path / "rollout.pub").read_text().strip()

@@ -8,10 +8,10 @@ import tomllib
 import yaml
 
 from harness.idempotency.keyed import URN, assert_replay, post, problem_of
-from harness.recipe_text import RECIPES
+from harness.guide_text import GUIDES
 from harness.sidecar import Sidecar, app, run
 
-DOCS = RECIPES.parent
+DOCS = GUIDES.parent
 CLIENT_PAGE = (DOCS / "reference/client-behavior.md").read_text()
 RETENTION_PAGE = (DOCS / "explanations/data-retention.md").read_text()
 

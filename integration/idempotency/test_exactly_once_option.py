@@ -9,13 +9,13 @@ from harness import toml_table
 from harness.idempotency.keyed import assert_replay, fresh_key, post, problem_of
 from harness.idempotency.postgres import MISSING, Postgres
 from harness.payments.frameworks import ExactlyOnceSidecar
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import Sidecar, cluster, run
 from harness.traffic.resilience import closes
 from harness.upstream import ScriptedUpstream, respond_ok
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
-RECIPE = Section("exactly-once", "Turn on exactly-once routes")
+GUIDE = Section("exactly-once", "Turn on exactly-once routes")
 
 
 @pytest.fixture(scope="module")
@@ -94,7 +94,7 @@ def test_another_write_with_a_key_runs_at_most_once_without_a_claim(postgres, me
 
 @contextlib.contextmanager
 def exactly_once_in_a_file(postgres, setting=""):
-    lines = "".join(re.findall(r"^    (.*\n)", RECIPE.text, re.M)) + setting + "\n"
+    lines = "".join(re.findall(r"^    (.*\n)", GUIDE.text, re.M)) + setting + "\n"
     store = toml_table("[store.db]", {"url": postgres.url(), "operation_timeout": "10s"})
     store += toml_table("[node]", {"service": "shop"})
     with ScriptedUpstream() as app, Sidecar(lines + cluster("app", app.port) + store) as sidecar:
@@ -103,7 +103,7 @@ def exactly_once_in_a_file(postgres, setting=""):
 
 @pytest.mark.parametrize("method", ["POST", "PUT"])
 def test_the_guides_route_gives_its_methods_a_claim(postgres, method):
-    (with_put,) = RECIPE.settings
+    (with_put,) = GUIDE.settings
     with exactly_once_in_a_file(postgres, with_put if method == "PUT" else "") as (sidecar, app):
         problem_of(post(sidecar, None, method=method), 400, "missing")
         post(sidecar, fresh_key(), method=method)

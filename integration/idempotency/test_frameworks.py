@@ -20,7 +20,7 @@ from harness.idempotency.postgres import MISSING, SCHEMA, Postgres
 from harness.payments.audit import audit
 from harness.payments.frameworks import (EXAMPLES, GO, JSON, ExactlyOnceSidecar, FrameworkShop, at_commit,
                                          create_tables, order, pay_under_kills, receipts_of)
-from harness.recipe_text import Section
+from harness.guide_text import Section
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 NEEDS = {"django": pytest.mark.needs("gunicorn"), "rails": pytest.mark.needs("puma"),

@@ -12,7 +12,7 @@ from harness import Process, accepts, free_port, node_environment
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import assert_replay, fresh_key, post, problem_of
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import ConfigText, Sidecar, run, wait_until
 
 pytestmark = pytest.mark.needs("node", "curl")

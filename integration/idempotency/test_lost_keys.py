@@ -17,7 +17,7 @@ from harness.monitoring.exposition import severities
 from harness.sidecar import wait_until
 from harness.traffic.resilience import Gate, echo, endpoints, heads
 
-RECIPE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-keys.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-keys.md"
 
 
 @pytest.fixture
@@ -126,7 +126,7 @@ def test_only_the_creation_of_a_log_at_a_relative_path_warns(shop, tmp_path):
 
 
 def test_log_store_can_be_moved_as_documented(shop, tmp_path):
-    command = re.search(r"`(cp -a .*?)`", RECIPE.read_text())[1]
+    command = re.search(r"`(cp -a .*?)`", GUIDE.read_text())[1]
     with StoreKind("log", max_memory="1MiB", path=str(tmp_path / "shop-keys")) as store:
         with sidecar_with(store, keyed_body(shop.port)) as sidecar:
             responses = {key: post(sidecar, key, body=key.encode() * 20_000) for key in "abcdefghijkl"}

@@ -10,7 +10,7 @@ from harness.idempotency.postgres import BIN, MISSING, SCHEMA, Postgres, query
 from harness.idempotency.postgres_store import assert_refuses, assert_works, sidecar_on
 from harness.leadership.replicas import alert
 from harness.monitoring.exposition import severities
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

@@ -17,7 +17,7 @@ from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, app, route, wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
-RECIPE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-redis.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-redis.md"
 KEYS = [f"order-{number}" for number in range(30)]
 OTHER_SENDER = [("Authorization", "Bearer new")]
 
@@ -53,7 +53,7 @@ def refused_scripts(node):
 @pytest.mark.slow
 @pytest.mark.parametrize("denied", ["", "-cluster|slots"])
 def test_each_master_holds_its_keys_and_operators_find_them(backend, denied):
-    permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
+    permissions = re.search(">PASSWORD (.*)", GUIDE.read_text())[1]
     with Cluster(3, program=backend, lines=[f"user ada on >pw {permissions} {denied}"]) as nodes, \
             endpoints(closes) as (cutting,), \
             sidecar_for(cutting, store_at(nodes.owner, "ada:pw@")) as sidecar:
@@ -222,7 +222,7 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
 
 @pytest.mark.slow
 def test_content_mode_keeps_a_user_in_one_slot(backend):
-    permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
+    permissions = re.search(">PASSWORD (.*)", GUIDE.read_text())[1]
     with Cluster(3, program=backend, lines=[f"user ada on >pw {permissions}"]) as nodes, \
             endpoints(status(201)) as (orders,):
         content = {"mode": "content", "cookies": ["s"], "ttl": "1h"}

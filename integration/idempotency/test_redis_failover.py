@@ -7,7 +7,7 @@ import pytest
 from harness.idempotency.redis_servers import Cluster, Payers, cluster_failovers, sentinel_failovers
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
-RECIPE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-redis.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-redis.md"
 
 
 def assert_each_executed_once(figures, report):
@@ -20,7 +20,7 @@ def test_a_planned_sentinel_failover_causes_no_duplicate_execution(backend, repo
 
 
 def test_documented_setting_survives_the_death_of_a_master(backend, report):
-    wanted = int(re.search(r"Run two replicas, and set `wait_replicas = (\d)`", RECIPE.read_text())[1])
+    wanted = int(re.search(r"Run two replicas, and set `wait_replicas = (\d)`", GUIDE.read_text())[1])
     assert_each_executed_once(sentinel_failovers(1, wanted, program=backend, kill=True), report)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from harness import Process, accepts, free_port
 from harness.idempotency.keyed import assert_replay, fresh_key, post, post_bytes, problem_of
-from harness.recipe_text import RECIPES, Section
+from harness.guide_text import GUIDES, Section
 from harness.sidecar import ConfigText, Sidecar, app, ask
 from harness.tiers import PATH
 from harness.wire import Truncated, chunked
@@ -223,7 +223,7 @@ def test_a_419_is_replayed_unless_it_releases_the_key(api):
     setting = re.search(r"^    (not_executed = .*)$", RISKS.text, re.M)[1]
     with serving(CONFIG.replace(SCOPE, f"{SCOPE}, {setting}")) as fixed:
         assert statuses(fixed) == [419, 201]
-    reference = (RECIPES.parent / "reference/config-idempotency.md").read_text()
+    reference = (GUIDES.parent / "reference/config-idempotency.md").read_text()
     assert setting.split(" = ")[1].replace(" 419,", "").replace("]", ', "UNAUTHENTICATED"') in reference
 
 

@@ -11,7 +11,7 @@ from harness import Process, accepts, clock, free_port
 from harness.idempotency.keyed import post, post_bytes
 from harness.payments.audit import SERVED_WITHIN, Outage, audit
 from harness.payments.payers import Payers
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import Sidecar, wait_until
 from harness.upstream import ScriptedUpstream
 

@@ -74,7 +74,7 @@ class DebianWebhook(Receiver):
 
 
 @contextlib.contextmanager
-def recipe(title, receiver):
+def guide(title, receiver):
     text = block(title, "toml").replace(":3000", f":{receiver.port}")
     with receiver, Sidecar("", listeners=lambda made: text.replace(":8080", f":{made.port}")) as sidecar:
         yield sidecar
@@ -104,7 +104,7 @@ def test_each_event_is_committed_once(title, package, sender, path, signature):
     events = json.loads(subprocess.run(["node", HERE / "webhook_deliveries.js", sender, SECRET], check=True,
                                        env=node_environment(package), capture_output=True,
                                        timeout=DEADLINE).stdout)
-    with recipe(title, receiver) as sidecar:
+    with guide(title, receiver) as sidecar:
         for first, retry in events.values():
             assert first != retry
             assert_booked_once(sidecar, path, first, retry, signature)
@@ -124,7 +124,7 @@ def from_github(guid, form=False):
 
 def test_github_webhook():
     receiver = DebianWebhook(block("GitHub", "json"))
-    with recipe("GitHub", receiver) as sidecar:
+    with guide("GitHub", receiver) as sidecar:
         (receiver.directory / "broken").touch()
         assert send(sidecar, "/hooks/deploy", from_github("a")).status == 500
         (receiver.directory / "broken").unlink()
@@ -137,7 +137,7 @@ def test_the_default_of_debians_webhook_lets_an_unsigned_delivery_take_the_key()
     (hook,) = json.loads(block("GitHub", "json"))
     del hook["trigger-rule-mismatch-http-response-code"]
     receiver = DebianWebhook(json.dumps([hook]))
-    with recipe("GitHub", receiver) as sidecar:
+    with guide("GitHub", receiver) as sidecar:
         assert send(sidecar, "/hooks/deploy", from_github("a"), without="x-hub-signature-256").status == 200
         assert send(sidecar, "/hooks/deploy", from_github("a")).one("idempotent-replayed")
         assert receiver.runs() == 0

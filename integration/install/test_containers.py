@@ -14,7 +14,7 @@ import tempfile
 
 import pytest
 
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import namespace_or_skip, run, wait_until
 
 pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime,

@@ -8,7 +8,7 @@ import yaml
 
 from harness import Process, accepts, free_port
 from harness.clock import DEADLINE
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime,

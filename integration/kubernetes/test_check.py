@@ -5,7 +5,7 @@ import pytest
 import yaml
 
 from harness.kubernetes import TIMEOUT, rule
-from harness.kubernetes.recipe import DEPLOYMENT, IMAGE, Reader
+from harness.kubernetes.guide import DEPLOYMENT, IMAGE, Reader
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]

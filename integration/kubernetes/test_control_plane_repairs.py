@@ -2,8 +2,8 @@
 import pytest
 
 from harness.kubernetes import TIMEOUT
-from harness.kubernetes.recipe import IMAGE, SCRIPTS, Reader
-from harness.recipe_text import Section
+from harness.kubernetes.guide import IMAGE, SCRIPTS, Reader
+from harness.guide_text import Section
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
@@ -38,25 +38,25 @@ def assert_whole(namespace, shell):
 
 def test_recover_from_a_lost_volume(cluster_namespace, shell):
     namespace = cluster_namespace
-    recipe = Section("control-plane-nodes", "Replace a lost volume on Kubernetes")
-    path, (join,) = namespace.path("configmaps", "outrider-control"), recipe.settings
+    guide = Section("control-plane-nodes", "Replace a lost volume on Kubernetes")
+    path, (join,) = namespace.path("configmaps", "outrider-control"), guide.settings
     file = namespace.server.get(path)["data"]["control.toml"]
     namespace.server.patch(path, {"data": {"control.toml": file.replace("[control]", f"[control]\n{join}")}})
-    shell(*recipe.commands)
+    shell(*guide.commands)
     assert_whole(namespace, shell)
     assert "which the node joins" in shell("kubectl logs outrider-control-2")
 
 
 def test_restore_from_a_backup(cluster_namespace, shell):
-    namespace, recipe = cluster_namespace, Section("control-plane-backup", "Restore on Kubernetes")
-    namespace.server.image(recipe.says("busybox:1.36"), "sh", "sleep", "mv", "date", "tar", "test")
+    namespace, guide = cluster_namespace, Section("control-plane-backup", "Restore on Kubernetes")
+    namespace.server.image(guide.says("busybox:1.36"), "sh", "sleep", "mv", "date", "tar", "test")
     shell("outrider ctl snapshot save backup.snap", "outrider ctl kv put greeting overwritten")
-    ask, stop, *give_backup = recipe.commands
+    ask, stop, *give_backup = guide.commands
     revision = shell(f"! {ask} 2>&1").split()[-1]
     shell(stop)
     wait_until(lambda: not namespace.pods(), TIMEOUT, "the end of the pods", 1)
     for number in range(3):
-        namespace.apply(recipe.blocks[0].replace("-0", f"-{number}").replace("=N", f"={revision}"))
+        namespace.apply(guide.blocks[0].replace("-0", f"-{number}").replace("=N", f"={revision}"))
         shell(f"until kubectl exec restore-{number} -c backup -- test 1; do sleep 1; done",
               *(line.replace("-0", f"-{number}") for line in give_backup),
               f"kubectl delete pod restore-{number}")

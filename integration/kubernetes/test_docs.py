@@ -14,7 +14,7 @@ import yaml
 
 from harness.idempotency.postgres import Postgres
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT, Cluster
-from harness.kubernetes.recipe import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
+from harness.kubernetes.guide import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
                                        blocks, commands)
 from harness.sidecar import wait_until
 

@@ -375,8 +375,8 @@ def test_inject_and_the_api_server_agree_about_a_quota(namespace, name, bound, f
 
 @pytest.mark.needs("kube-apiserver")
 def test_the_annotations_of_the_guide_set_the_sidecars_resources(restricted):
-    recipe = (REPOSITORY / "docs/guides/inject.md").read_text()
-    block = re.search(r"```yaml\n(outrider/.*?)```", recipe, re.S)
+    guide = (REPOSITORY / "docs/guides/inject.md").read_text()
+    block = re.search(r"```yaml\n(outrider/.*?)```", guide, re.S)
     objects = shop()
     objects[0]["spec"]["template"]["metadata"]["annotations"] = yaml.safe_load(block[1])
     assert admit(restricted, unchecked_pod(objects))["spec"]["initContainers"][0]["resources"] == {

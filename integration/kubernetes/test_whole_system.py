@@ -15,7 +15,7 @@ from harness.built import PROGRAM
 from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
 from harness.kubernetes.load import Load
 from harness.protocols.pki import ROOT
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import wait_until
 
 IMAGE = "registry.example/outrider:0.9.0"
@@ -77,10 +77,10 @@ class Operator:
         assert status == 400 and b"secret is missing" in body
 
     def roll_out(self):
-        recipe, file = Section(PAGE, "Roll out a config version"), self.directory / "sidecar.toml"
-        fetch_file, forward_port, apply = recipe.commands
+        guide, file = Section(PAGE, "Roll out a config version"), self.directory / "sidecar.toml"
+        fetch_file, forward_port, apply = guide.commands
         self.run(fetch_file)
-        file.write_text(file.read_text().replace("[[route]]", recipe.blocks[0] + "[[route]]", 1))
+        file.write_text(file.read_text().replace("[[route]]", guide.blocks[0] + "[[route]]", 1))
         # Wait for the first line from `kubectl port-forward`, as a person would.
         output = self.run(forward_port.replace("&", ">forwarding &"),
                           "until [ -s forwarding ]; do kill -0 $!; sleep 1; done", apply)
@@ -182,25 +182,25 @@ def test_two_control_planes_refuse_each_other_and_an_uninstall_leaves_nothing(tm
         assert operator.shop.fetch("shop", 80, "/healthz")[0] == 200
 
 
-def prepare_tls(operator, recipe):
+def prepare_tls(operator, guide):
     """Makes the certificates of the guide's table, and saves the guide's files."""
-    nodes, shop, own = map(ROOT.issue, re.findall(r"\| `(spiffe:\S+)`", recipe.text))
-    secrets = re.findall(r"the Secret `(\S+)` in the namespace `(\S+)`", recipe.text)
+    nodes, shop, own = map(ROOT.issue, re.findall(r"\| `(spiffe:\S+)`", guide.text))
+    secrets = re.findall(r"the Secret `(\S+)` in the namespace `(\S+)`", guide.text)
     for holder, (name, namespace) in zip((nodes, shop), secrets, strict=True):
         operator.run(f"kubectl create secret generic {name} -n {namespace} --from-file={holder.directory}")
     for source, name in (own.ca, "ca.crt"), (own.certificate, "ops.crt"), (own.key, "ops.key"):
         shutil.copy(source, operator.directory / name)
-    for name, text in zip(("tls.yaml", "identity.yaml", "shop.toml"), recipe.blocks, strict=True):
-        (operator.directory / recipe.says(name)).write_text(text)
+    for name, text in zip(("tls.yaml", "identity.yaml", "shop.toml"), guide.blocks, strict=True):
+        (operator.directory / guide.says(name)).write_text(text)
 
 
 @pytest.mark.nightly
 @pytest.mark.realtime
 @pytest.mark.whole_cluster
 def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
-    recipe = Section("control-plane-tls", "Enable mTLS on Kubernetes")
+    guide = Section("control-plane-tls", "Enable mTLS on Kubernetes")
     (accept_tls, await_optional, mount_identity, inject, await_shop,
-     demand_tls, await_nodes, forward_port, export, fleet) = recipe.commands
+     demand_tls, await_nodes, forward_port, export, fleet) = guide.commands
     in_sidecar = "kubectl exec deployment/shop -c outrider -- outrider ctl"
     with Cluster() as cluster:
         operator = Operator(cluster, tmp_path, helm_directory(4))
@@ -215,7 +215,7 @@ def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
             # The control plane elects this leader, so an outage of the control plane would fail payments.
             (tmp_path / "guard.toml").write_text(GUARDED_BY_THE_CONTROL_PLANE)
             operator.install("--config-file guard.toml")
-            prepare_tls(operator, recipe)
+            prepare_tls(operator, guide)
             operator.run("cat guard.toml >>shop.toml")
             with Load(operator.shop, "shop", 80, copies=2) as payments, payments.step("the three steps"):
                 operator.run(accept_tls, await_optional, mount_identity, inject, await_shop)

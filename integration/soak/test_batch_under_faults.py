@@ -228,7 +228,7 @@ class World(contextlib.ExitStack):
             return len(self.acknowledged) > rows + 30 and self.shared[calls:].count(self.busy_route) > 3
         wait_until(progress, DEADLINE, f"progress, and calls of several on {self.busy_route}", 0.05)
 
-    def assert_promises_held(self):
+    def assert_guarantees_held(self):
         self.idlers.close()
         with self.gate:
             wait_until(lambda: not any(map(scrape(self.node).sum, (f"outrider_{name}" for name in GAUGES))),
@@ -245,7 +245,7 @@ def test_batch_under_faults(rng):
         world.build(rng)
         script, until = random.Random(rng.random()), clock.now() + SECONDS
         events = script.sample([world.restart_servers, world.pause, world.reload, world.crowd, world.drain,
-                                world.kill, world.assert_promises_held], 7)
+                                world.kill, world.assert_guarantees_held], 7)
         clients = [threads.submit(world.client, random.Random(rng.random())) for _ in range(20)]
         try:
             for number, world.busy_route in enumerate(itertools.cycle(ROUTES)):
@@ -259,5 +259,5 @@ def test_batch_under_faults(rng):
             world.stopping.set()
         for client in clients:
             client.result()
-        world.assert_promises_held()
+        world.assert_guarantees_held()
         print(len(world.shared), "calls of several;", sorted(collections.Counter(world.outcomes).items()))

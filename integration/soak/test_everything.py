@@ -346,7 +346,7 @@ class World(contextlib.ExitStack):
             return len(self.succeeded) > enough
         wait_until(progress, DEADLINE, "progress", POLL_INTERVAL)
 
-    def assert_promises_held(self):
+    def assert_guarantees_held(self):
         for command in self.commands:
             command.signal(signal.SIGINT)
             assert command.wait(DEADLINE) in (0, 1, 3, -signal.SIGINT)
@@ -404,4 +404,4 @@ def test_all_features_under_faults(rng):
             for client in clients:
                 client.result()
         # The gRPC channel must be closed by now, because an idle connection counts in the memory budget.
-        world.assert_promises_held()
+        world.assert_guarantees_held()

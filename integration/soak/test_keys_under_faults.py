@@ -291,7 +291,7 @@ class World(contextlib.ExitStack):
         wait_until(lambda: self.send(rng, operation, OWNER) in ("201", "done", "other-credentials"), DEADLINE,
                    f"a final response to {operation}", 0.3)
 
-    def assert_promises_held(self, threads):
+    def assert_guarantees_held(self, threads):
         is_exactly_once = [one for one in self.operations if one.mode == "exactly-once"]
         list(threads.map(self.settle, [one for one in is_exactly_once if one.key not in self.confirmed]))
         for node in self.nodes:
@@ -334,4 +334,4 @@ def test_keys_under_faults(rng):
             world.stopping.set()
         for client in clients:
             client.result()
-        world.assert_promises_held(threads)
+        world.assert_guarantees_held(threads)

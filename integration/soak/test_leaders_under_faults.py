@@ -344,7 +344,7 @@ class World(ColdGroup):
         for member in self.members:
             wait_until(lambda: acknowledges(member), DEADLINE, f"a write through {member.member}", 0.1)
 
-    def assert_promises_held(self):
+    def assert_guarantees_held(self):
         executed = [line.split() for line in (self.shared / "executed").read_text().splitlines()]
         names = collections.Counter(name for name, _, _ in executed)
         print(len({token for _, token, _ in executed}), "leaders;",
@@ -421,6 +421,6 @@ def test_leaders_under_faults(rng, standby, backend, namespace):
         for client in clients:
             client.result()
         world.serves()
-        world.assert_promises_held()
+        world.assert_guarantees_held()
         for member in rng.sample(world.members, 3):
             member.terminate()

@@ -371,7 +371,7 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
     std::stable_sort(alerts.begin(), alerts.end(), [](const Alert& a, const Alert& b) {
         return a.failing() != b.failing() ? a.failing() : a.since->unix_micros < b.since->unix_micros;
     });
-    if (!alerts.empty()) well_since_ = now;
+    if (!alerts.empty()) healthy_since_ = now;
     return alerts;
 }
 

@@ -15,18 +15,18 @@ namespace outrider::proxy {
 // Remembers when each alert began. An alert that is missing from one update begins anew.
 class AlertHistory {
   public:
-    explicit AlertHistory(WallTime now) : well_since_(now) {}
+    explicit AlertHistory(WallTime now) : healthy_since_(now) {}
 
     // Takes all current alerts, and returns those that have lasted for their grace, with `since` set.
     // Failing alerts come first, and then older ones before newer ones.
     std::vector<Alert> update(std::vector<Alert> alerts, WallTime now);
 
     // Returns when update() last returned an alert, or the time of construction if it never has.
-    WallTime well_since() const { return well_since_; }
+    WallTime healthy_since() const { return healthy_since_; }
 
   private:
     std::map<std::string, WallTime> since_;
-    WallTime well_since_;
+    WallTime healthy_since_;
 };
 
 // Adds the gauge outrider_alert to a scrape. An id holds only names from the configuration, so no client can

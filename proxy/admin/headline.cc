@@ -13,7 +13,7 @@ Headline headline_of(const HeadlineFacts& facts) {
                                             count_of(facts.unstopped_retries, "duplicate"));
     if (facts.alerts.empty()) {
         if (facts.unstopped_retries != 0) return {"warn", duplicates};
-        return {"good", "All is well", facts.well_since};
+        return {"good", "All is well", facts.healthy_since};
     }
 
     const Alert& worst = facts.alerts.front();

@@ -12,7 +12,7 @@ namespace outrider::proxy {
 
 struct HeadlineFacts {
     std::span<const Alert> alerts{};  // from AlertHistory::update()
-    WallTime well_since{};
+    WallTime healthy_since{};
     bool ready = true;
     bool serves_nothing = false;
 

@@ -322,10 +322,10 @@ Json Overview::hour_json(Points points) const {
 Json Overview::overview_json(const WorkerReport& report, Points points) {
     const std::vector<Alert> wrong = alerts();
     Json out = {{"time", rfc3339(server_.loop().wall())}, {"alerts", alerts_json(wrong)}};
-    if (wrong.empty()) out["healthy_since"] = rfc3339(history_.well_since());
+    if (wrong.empty()) out["healthy_since"] = rfc3339(history_.healthy_since());
     out["headline"] =
         headline_json(headline_of({.alerts = wrong,
-                                   .well_since = history_.well_since(),
+                                   .healthy_since = history_.healthy_since(),
                                    .ready = server_.not_ready_reason().empty(),
                                    .serves_nothing = server_.serves_nothing(),
                                    .unstopped_retries = unstopped_retries(server_.snapshot())}));

@@ -17,7 +17,7 @@ from typing import Iterator, List
 
 from docs import LINK, Violation, anchors, at, read, slug, split, tree
 
-PROMISES = "docs/explanations/guarantees.md"
+GUARANTEES = "docs/explanations/guarantees.md"
 REFERENCE = re.compile(r'(?<![\w./-])(docs/[\w/-]+\.md)(?:#([\w-]+)|,\s+\\?"([^"\\]+)\\?")?')
 # A string literal or a comment may continue on the next line.
 CONTINUATION = re.compile(r'"\n\s*"|\n\s*(?://|#)')
@@ -62,19 +62,19 @@ def check_indexes(root: str, pages: List[str]) -> Iterator[Violation]:
             yield Violation(page, 1, "index", f"add a link to this page to {index}")
 
 
-def check_promises(root: str) -> Iterator[Violation]:
-    text = read(root, PROMISES)
+def check_guarantees(root: str) -> Iterator[Violation]:
+    text = read(root, GUARANTEES)
     for entry in re.finditer(r"^- .*(?:\n  .*)*", text, re.M):
         line = at(text, entry.start())
         tests = re.findall(r"\[`(\w+)`\]\(\.\./\.\./([^)]+)\)", entry.group())
         if not tests:
-            yield Violation(PROMISES, line, "promise", "this promise names no test")
+            yield Violation(GUARANTEES, line, "promise", "this promise names no test")
         for name, file in tests:
             defined = rf"^def {name}\(|add_test\((NAME )?{name} "
             if name.endswith("_seeds"):
                 defined += rf"|^sim_seeds\({name.removesuffix('_seeds')} "
             if not (os.path.isfile(os.path.join(root, file)) and re.search(defined, read(root, file), re.M)):
-                yield Violation(PROMISES, line, "promise", f"{file} has no test {name}")
+                yield Violation(GUARANTEES, line, "promise", f"{file} has no test {name}")
 
 
 def check(root: str) -> List[Violation]:
@@ -87,7 +87,7 @@ def check(root: str) -> List[Violation]:
         if not path.endswith("_selftest.py"):
             found += check_references(root, path)
     pages = [path for path in files if path.startswith("docs/") and path.endswith(".md")]
-    return [*found, *check_indexes(root, pages), *check_promises(root)]
+    return [*found, *check_indexes(root, pages), *check_guarantees(root)]
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ TREE = {
     "docs/index.md": "# B\n",
     "docs/explanations/README.md": "[a](a.md) [p](guarantees.md)\n",
     PAGE: "# What is it?\n",
-    pages.PROMISES: "- **A promise.**\n  Test: [`test_x`](../../x.py)\n",
+    pages.GUARANTEES: "- **A promise.**\n  Test: [`test_x`](../../x.py)\n",
     "x.py": f"# See {PAGE}#what-is-it.\ndef test_x():\n",
     "x.cc": f'// See {PAGE}, "What\n// is it?".\nlog("({PAGE}, "\n    "\\"What is it?\\")");\n',
 }
@@ -26,7 +26,7 @@ MISTAKES = [
     ("reference", "x.cc", "What is it", "What was it"),
     ("index", "docs/explanations/README.md", "[a](a.md)", ""),
     ("promise", "x.py", "test_x", "test_xy"),
-    ("promise", pages.PROMISES, "[`test_x`](../../x.py)", "none"),
+    ("promise", pages.GUARANTEES, "[`test_x`](../../x.py)", "none"),
 ]
 
 

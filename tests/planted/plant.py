@@ -19,7 +19,7 @@ COPY = ROOT / "build/planted"
 BUILT = COPY / "build/release"
 TABLE = "tests/planted/bugs.toml"
 BUGS = tomllib.loads((ROOT / TABLE).read_text())
-PROMISES = "docs/explanations/guarantees.md"
+GUARANTEES = "docs/explanations/guarantees.md"
 # Each guarantee in these sections needs a planted bug.
 SECTIONS = ("Idempotency keys", "Requests and restarts", "Batching", "Leader election", "TLS", "Admin API",
             "Features in real deployments")
@@ -27,19 +27,19 @@ SEEDS_MAX = 30000
 NO_BUG = 0
 
 
-def promised_tests():
+def guaranteed_tests():
     """Maps each guarantee that needs a bug to the names of its tests."""
     tests = {}
-    for section in (ROOT / PROMISES).read_text().split("\n## "):
+    for section in (ROOT / GUARANTEES).read_text().split("\n## "):
         if section.partition("\n")[0] in SECTIONS:
             for promise, line in re.findall(r"^- \*\*(.+?)\*\*.*\n.*\n +Test: (.*)", section, re.M):
                 tests[promise] = re.findall(r"\[`(.+?)`\]", line)
     return tests
 
 
-def check_promises():
+def check_guarantees():
     """Exits with an error unless each guarantee has a planted bug, and lists the tests that find its bugs."""
-    tests = promised_tests()
+    tests = guaranteed_tests()
     broken = {bug.get("promise") for bug in BUGS.values()}
     errors = [f"no bug breaks the promise {promise!r}" for promise in tests if promise not in broken]
     for name, bug in BUGS.items():
@@ -47,7 +47,7 @@ def check_promises():
         if "promise" in bug and test not in tests.get(bug["promise"], []):
             errors.append(f"{name}: its promise does not exist, or does not name {test}")
     if errors:
-        sys.exit("\n".join([*errors, f"Make {TABLE} and {PROMISES} agree."]))
+        sys.exit("\n".join([*errors, f"Make {TABLE} and {GUARANTEES} agree."]))
 
 
 def planted_files(switched_on=NO_BUG):
@@ -146,7 +146,7 @@ def main():
     options = parser.parse_args()
     if unknown := set(options.names) - set(BUGS):
         parser.error(f"{TABLE} has no bug named {min(unknown)}")
-    check_promises()
+    check_guarantees()
     planted = planted_files()
     if options.check:
         return 0

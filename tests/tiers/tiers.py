@@ -10,7 +10,7 @@ import re
 import sys
 
 MACHINE_CLOCK = re.compile(r"time\.(sleep|monotonic|time$)")
-PROMISED_TEST = re.compile(r"\[`(\w+)`\]\(\.\./\.\./(\S+?\.py)\)( \(nightly\))?")
+GUARANTEED_TEST = re.compile(r"\[`(\w+)`\]\(\.\./\.\./(\S+?\.py)\)( \(nightly\))?")
 
 
 def has_mark(module, node, name):
@@ -35,9 +35,9 @@ def imports_of_tests(path):
             yield f"{path}:{node.lineno}: imports a test file; move the shared part to harness/"
 
 
-def false_promises(root):
+def false_guarantees(root):
     page = root / "docs/explanations/guarantees.md"
-    for name, file, said in PROMISED_TEST.findall(page.read_text()):
+    for name, file, said in GUARANTEED_TEST.findall(page.read_text()):
         module = ast.parse((root / file).read_text())
         test = next((node for node in module.body if getattr(node, "name", "") == name), None)
         if has_mark(module, test, "nightly") != bool(said):
@@ -48,7 +48,7 @@ def main(root):
     found = [line for path in sorted(root.glob("integration/*/test_*.py")) for line in clock_reads(path)]
     for path in sorted([*root.glob("integration/**/*.py"), *root.glob("bench/**/*.py")]):
         found += imports_of_tests(path)
-    found += false_promises(root)
+    found += false_guarantees(root)
     print(*found, f"tiers: {len(found)} violations", sep="\n")
     return bool(found)
 

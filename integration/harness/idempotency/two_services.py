@@ -7,7 +7,7 @@ import socket
 
 from harness import free_port
 from harness.faults.far_link import in_background
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import ConfigText, Sidecar
 
 CALLED = Section("service-to-service", "Configure the called service")

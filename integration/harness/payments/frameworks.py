@@ -15,7 +15,7 @@ from harness.built import SOURCE
 from harness.idempotency.keyed import post_bytes
 from harness.payments.audit import SERVED_WITHIN, Outage
 from harness.payments.payers import Payers
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import Sidecar, wait_until
 
 EXAMPLES = SOURCE / "examples/frameworks"

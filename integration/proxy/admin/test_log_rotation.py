@@ -49,8 +49,8 @@ def test_the_guide_rotates_the_log(tmp_path):
     alone = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
     if subprocess.run([*alone, "true"]).returncode != 0:
         pytest.skip("no pid namespace can be made")
-    recipe = re.search(r"^/var/log/outrider/.*?^}\n", PAGE.read_text(), re.S | re.M)[0]
-    (tmp_path / "recipe").write_text(recipe.replace("/var/log/outrider", str(tmp_path)))
+    guide = re.search(r"^/var/log/outrider/.*?^}\n", PAGE.read_text(), re.S | re.M)[0]
+    (tmp_path / "recipe").write_text(guide.replace("/var/log/outrider", str(tmp_path)))
     (tmp_path / "recipe").chmod(0o644)
     sidecar = Sidecar(OK, log={"access": str(tmp_path / "access.log")})
     (tmp_path / "sidecar.toml").write_text(sidecar.text())

@@ -20,7 +20,7 @@ from harness.idempotency.keyed import post
 from harness.idempotency.postgres import MISSING, Postgres
 from harness.idempotency.redis_servers import Server
 from harness.leadership.wrapped import is_alive
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import (Load, Sidecar, cluster, listener, namespace_or_skip, request_bytes, route, run,
                              wait_until)
 

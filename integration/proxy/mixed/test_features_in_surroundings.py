@@ -24,7 +24,7 @@ from harness import Nginx, clock
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster
 from harness.idempotency.keyed import problem_of
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import request_bytes, wait_until
 from harness.traffic.shop import ADDRESSES, BAD_ITEM, Order, ReplicatedShop, Reply
 from harness.upstream import ScriptedUpstream
@@ -153,12 +153,12 @@ def leader(shop, prove):
     prove(lambda: terms() == ["second", "first"])
 
 
-def rate_limit_of_recipe():
+def rate_limit_of_guide():
     (text,) = Section("rate-limits", "Rate limiting").blocks
     return tomllib.loads(text)["route"][0]["rate_limit"]
 
 
-@feature(route={"rate_limit": {**rate_limit_of_recipe(), "rate": 0.001, "burst": 2}},
+@feature(route={"rate_limit": {**rate_limit_of_guide(), "rate": 0.001, "burst": 2}},
          listener={"trust_forwarded": ["127.0.0.1"]})
 def rate_limits(shop, prove):
     shop.send(Order("ann", "tea"))

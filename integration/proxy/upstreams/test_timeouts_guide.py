@@ -3,7 +3,7 @@ import contextlib
 
 from harness import clock
 from harness.monitoring.exposition import scrape
-from harness.recipe_text import Section
+from harness.guide_text import Section
 from harness.sidecar import ConfigText, Sidecar, is_readable, request_bytes, wait_until
 from harness.traffic.resilience import Gate, Turns, echo, endpoints, flags_of, status
 

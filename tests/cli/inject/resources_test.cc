@@ -113,16 +113,16 @@ TEST(InjectAutoscalers, WarnsOfAnAutoscalerThatItCannotChange) {
 }
 
 TEST(InjectLimitRanges, RefusesAnOutOfRangeSidecarUntilAnAnnotationFixesIt) {
-    const std::pair<const char*, const char*> ranges_and_cures[] = {
+    const std::pair<const char*, const char*> ranges_and_fixes[] = {
         {"type: Container, max: { cpu: 500m }", "outrider/cpu-limit: 500m"},
         {"type: Container, min: { memory: 128Mi }", "outrider/memory-request: 128Mi"},
         {"type: Container, maxLimitRequestRatio: { cpu: 2 }", "outrider/cpu-request: 500m"},
         {"type: Pod, max: { memory: 256Mi }", "outrider/memory-limit: 128Mi"},
     };
-    for (const auto& [range, cure] : ranges_and_cures) {
+    for (const auto& [range, fix] : ranges_and_fixes) {
         const std::string text = sized_shop(kBurstable) + limit_range(range);
         EXPECT_PART(refusal(text), "would violate a LimitRange");
-        EXPECT_EQ(refusal(annotated(text, cure)), "no refusal");
+        EXPECT_EQ(refusal(annotated(text, fix)), "no refusal");
     }
 }
 

@@ -17,7 +17,7 @@ Fleet::Service service_with(const std::string& name, std::size_t sidecars, std::
     Fleet::Service out;
     out.name = name;
     out.ready = sidecars;
-    out.severity = problems == 0 ? Severity::kWell : Severity::kFailing;
+    out.severity = problems == 0 ? Severity::kHealthy : Severity::kFailing;
     for (std::size_t i = 0; i < sidecars; ++i) {
         Fleet::Sidecar& sidecar = out.sidecars.emplace_back();
         sidecar.name = name + "-" + std::to_string(i);

@@ -74,7 +74,7 @@ TEST_F(FleetModel, AServiceWithoutAReadySidecarFailsUnlessAllDrain) {
     drains.draining = true;
     drains.health.alerts = {{.id = "sidecar_not_ready", .failing = false, .what = "draining"}};
     add("a/drains", drains, false);
-    EXPECT_EQ(service().severity, Severity::kWell);
+    EXPECT_EQ(service().severity, Severity::kHealthy);
     set("seen/a/dead", "");
     EXPECT_EQ(service().severity, Severity::kFailing);
 }
@@ -105,7 +105,7 @@ TEST_F(FleetModel, ACanaryIsNotBehind) {
     report.serves = 1;
     add("a/x", report);
     EXPECT_TRUE(service().sidecars.at(0).canary);
-    EXPECT_EQ(service().severity, Severity::kWell);
+    EXPECT_EQ(service().severity, Severity::kHealthy);
     EXPECT_THAT(service().rollout, HasSubstr("ann is rolling out version 1"));
 }
 

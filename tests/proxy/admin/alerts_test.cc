@@ -52,10 +52,10 @@ TEST(AlertHistory, AlertShorterThanItsGracePeriodIsHidden) {
     AlertHistory history(at(0));
     const Alert brief{.id = {"requests_waiting", "app"}};
     EXPECT_TRUE(history.update({brief}, at(10)).empty());
-    EXPECT_EQ(history.well_since().unix_seconds(), 0);
+    EXPECT_EQ(history.healthy_since().unix_seconds(), 0);
     EXPECT_EQ(history.update({brief}, at(11)).size(), 1u);
     EXPECT_TRUE(history.update({}, at(12)).empty());
-    EXPECT_EQ(history.well_since().unix_seconds(), 11);
+    EXPECT_EQ(history.healthy_since().unix_seconds(), 11);
 }
 
 TEST(Headline, WorstProblemComesFirst) {

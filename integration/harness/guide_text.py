@@ -2,7 +2,7 @@
 import pathlib
 import re
 
-RECIPES = pathlib.Path(__file__).resolve().parents[2] / "docs/guides"
+GUIDES = pathlib.Path(__file__).resolve().parents[2] / "docs/guides"
 CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 
@@ -11,7 +11,7 @@ class Section:
     the section."""
 
     def __init__(self, page, title):
-        parts = re.split(r"^##? ", (RECIPES / f"{page}.md").read_text(), flags=re.M)
+        parts = re.split(r"^##? ", (GUIDES / f"{page}.md").read_text(), flags=re.M)
         (self.text,) = [part for part in parts if part.startswith(title + "\n")]
         self.commands, self.settings, self.blocks = [], [], []
         for language, block, span in CODE.findall(self.text):

@@ -3,10 +3,10 @@ import json
 
 from harness.idempotency.keyed import post_bytes
 from harness.payments.audited_shop import AuditedShop
-from harness.recipe_text import Section
+from harness.guide_text import Section
 
-RECIPE = Section("batch-own-service", "Example: Express and PostgreSQL")
-SQL, SCRIPT, TOML = RECIPE.blocks
+GUIDE = Section("batch-own-service", "Example: Express and PostgreSQL")
+SQL, SCRIPT, TOML = GUIDE.blocks
 TABLES = SQL + "GRANT ALL ON bookings TO app"
 # Node loads this before the guide's script. It writes the journal of audited_shop.py.
 JOURNAL = """
