@@ -89,7 +89,7 @@ void apply_limit_rules(TableReader& table, LimitSettings& settings) {
 void read_deprecated_channel(TableReader& cluster, ClusterSettings& settings) {
     std::optional<TableReader> table = cluster.table("channel");
     if (!table) return;
-    ChannelSettings values;
+    PipeliningSettings values;
     FieldReader fields(*table);
     describe(fields, values);
     const std::vector<std::string> modes{"pooled", "pipelined"};
@@ -99,7 +99,7 @@ void read_deprecated_channel(TableReader& cluster, ClusterSettings& settings) {
     if (cluster.has("pipelining")) {
         cluster.error("pipelining", "is also set under its old name 'channel'; remove one");
     } else if (mode && modes[*mode] == "pipelined") {
-        settings.channel = values;
+        settings.pipelining = values;
         cluster.warning("channel", deprecation_warning("channel", "[cluster.pipelining] without `mode`"));
     } else {
         cluster.warning("channel",
@@ -133,7 +133,7 @@ void apply_rules(TableReader& table, ClusterSettings& settings) {
     if (TableReader* limits = table.child("limits")) apply_limit_rules(*limits, settings.limits);
     read_deprecated_channel(table, settings);
     check_panic(table, settings);
-    if (settings.protocol == Protocol::kHttp2 && settings.channel) {
+    if (settings.protocol == Protocol::kHttp2 && settings.pipelining) {
         table.error("protocol", "HTTP/2 already multiplexes requests; turn pipelining off");
     }
 }

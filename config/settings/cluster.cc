@@ -124,7 +124,7 @@ void describe(FieldVisitor& v, LimitSettings& s) {
                 "With `panic_percent`, it has no effect unless the cluster has no endpoints at all."});
 }
 
-void describe(FieldVisitor& v, ChannelSettings& s) {
+void describe(FieldVisitor& v, PipeliningSettings& s) {
     v.field("connections", s.connections, {1, 64},
             {.doc = "The number of pipelined connections. With more, requests block each other less, but "
                     "pipelining saves less. With 1, the endpoint gets all pipelined requests in a single "
@@ -246,7 +246,7 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
             {.doc = "The [circuit breaker limits](config-cluster.md#circuit-breaker-limits-limits) on the "
                     "cluster's load."});
     v.optional_table(
-        "pipelining", s.channel,
+        "pipelining", s.pipelining,
         {.doc = "Enables [pipelining](config-cluster.md#pipelining-pipelining), in which requests "
                 "share connections to an endpoint."});
     v.deprecated("channel");

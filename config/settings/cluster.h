@@ -68,14 +68,14 @@ void describe(FieldVisitor& v, LimitSettings& s);
 
 // Holds [cluster.pipelining], which turns on HTTP/1.1 pipelining. The numbers apply to each pair of a worker
 // and an endpoint.
-struct ChannelSettings {
+struct PipeliningSettings {
     std::uint32_t connections = 2;
     std::uint32_t depth = 64;
     Duration stall_timeout = 1s;
-    friend bool operator==(const ChannelSettings&, const ChannelSettings&) = default;
+    friend bool operator==(const PipeliningSettings&, const PipeliningSettings&) = default;
 };
 
-void describe(FieldVisitor& v, ChannelSettings& s);
+void describe(FieldVisitor& v, PipeliningSettings& s);
 
 // Never reorder the values: their numbers identify a shared health check in gossip.
 enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
@@ -104,7 +104,7 @@ struct ClusterSettings {
     std::optional<HealthSettings> health;
     std::optional<OutlierSettings> outlier;
     LimitSettings limits;
-    std::optional<ChannelSettings> channel;
+    std::optional<PipeliningSettings> pipelining;
     Protocol protocol = Protocol::kHttp1;
     Reuse reuse = Reuse::kAuto;
     std::uint32_t panic_percent = 0;

@@ -71,7 +71,7 @@ void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const st
 
 void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cluster,
                       const std::vector<EndpointStatus>& statuses) {
-    if (!cluster.channel) return;
+    if (!cluster.pipelining) return;
     std::vector<std::string> details;
     for (const EndpointStatus& status : statuses) {
         if (status.reorders && details.size() < kDetailsMax)

@@ -305,7 +305,7 @@ void Attempt::on_response_head(http::ResponseHead& head) {
     }
 
     const Request& request = call_.request();
-    if (request.cluster().channel && sets_new_cookie(request.head(), head))
+    if (request.cluster().pipelining && sets_new_cookie(request.head(), head))
         cluster_->record_new_cookie(request.pipeline_user());
 
     // The upstream has responded without rejecting the request, so send the rest of the body without waiting

@@ -253,7 +253,7 @@ Duration Call::per_try_timeout() const {
 // hand a request back for a second attempt, so the request must allow implicit retries. PipelinePool
 // checks the method.
 bool Call::can_pipeline() const {
-    return request_->cluster().channel && history_.attempts == 1 && request_->body.complete() &&
+    return request_->cluster().pipelining && history_.attempts == 1 && request_->body.complete() &&
            request_->body.replayable() && request_->retryable() && request_->context.pin_id == 0 &&
            !request_->no_implicit_retry();
 }

@@ -175,7 +175,7 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
     const auto new_cells = [&] { return std::make_shared<SharedCount::Cells>(parts.workers); };
     std::vector<ClusterEntry> entries;
     for (const config::ClusterSettings& cluster : clusters) {
-        const bool pipelined = cluster.channel.has_value();
+        const bool pipelined = cluster.pipelining.has_value();
         const ClusterEntry* const former = previous[cluster.name];
         entries.push_back({.settings = &cluster,
                            .metrics = cluster_metrics(parts.registry, parts.workers, cluster.name, pipelined),

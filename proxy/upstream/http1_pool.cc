@@ -47,7 +47,7 @@ http::ClientStream* Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
 
 Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& options) const {
     const bool shares =
-        context_.settings.reuse == config::Reuse::kAlways || !endpoint.local || context_.settings.channel;
+        context_.settings.reuse == config::Reuse::kAlways || !endpoint.local || context_.settings.pipelining;
     return options.client != nullptr && (!shares || options.client->pin_id() != 0) ? options.client : nullptr;
 }
 

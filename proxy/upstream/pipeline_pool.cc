@@ -66,7 +66,7 @@ bool is_pipelinable(const http::RequestHead& head) {
 http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                         const http::RequestHead& head, PipelineUser user, RequestTag tag,
                                         PipelineGroup& group) {
-    if (!context_.settings.channel || context_.retired || endpoint->removed() || !is_pipelinable(head) ||
+    if (!context_.settings.pipelining || context_.retired || endpoint->removed() || !is_pipelinable(head) ||
         reorders(*endpoint) || !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
         return nullptr;
     if (!may_share(user)) {
@@ -109,7 +109,7 @@ bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
 
 void PipelinePool::record(Endpoint& endpoint, PipelineSpeed::Measurement measurement) {
     // The counter no longer exists if a reload has switched the cluster to pooled connections.
-    if (!context_.settings.channel) return;
+    if (!context_.settings.pipelining) return;
     measurement.unanswered_share =
         static_cast<double>(endpoint.http1.unproven) / std::max(endpoint.connections, 1U);
     const auto verdict = endpoint.pipelines.speed.record(measurement, context_.loop.now());

@@ -58,8 +58,8 @@ class PipelinePool final : private PipelineOwner {
     }
 
     // Connections and their requests can outlive a reload that turns pipelining off.
-    config::ChannelSettings limits() const {
-        return context_.settings.channel.value_or(config::ChannelSettings{});
+    config::PipeliningSettings limits() const {
+        return context_.settings.pipelining.value_or(config::PipeliningSettings{});
     }
 
     // With `connections = 1`, speeds are not compared. That setting guarantees a single order for all

@@ -43,7 +43,7 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     const config::ClusterSettings& previous = context_.settings;
 
     // A multiplexed connection that is never idle would keep its old timeouts forever.
-    const bool keep_multiplexed = next.channel == previous.channel &&
+    const bool keep_multiplexed = next.pipelining == previous.pipelining &&
                                   next.connect_timeout == previous.connect_timeout &&
                                   next.read_timeout_or_default() == previous.read_timeout_or_default() &&
                                   next.idle_timeout == previous.idle_timeout;
@@ -250,7 +250,7 @@ ClusterReport WorkerCluster::report() const {
     out.name = name();
     out.pending = pending_.size() + pending_.reserved();
     out.panic = picker_.panic();
-    out.pipelined = context_.settings.channel.has_value();
+    out.pipelined = context_.settings.pipelining.has_value();
     for (const Ref<Endpoint>& endpoint : all()) {
         const filters::EndpointLoad& load = picker_.load(*endpoint);
         out.endpoints.push_back(

@@ -48,11 +48,11 @@ TEST(ConfigPolicies, EmptyTablesGiveTheDefaultsOfTheStructs) {
     EXPECT_EQ(cluster_of(checking("")).health, HealthSettings{});
     EXPECT_EQ(cluster_of(with_cluster("outlier = {}")).outlier, OutlierSettings{});
     EXPECT_EQ(cluster_of(with_cluster("limits = {}")).limits, LimitSettings{});
-    EXPECT_EQ(cluster_of(with_cluster("pipelining = {}")).channel, ChannelSettings{});
+    EXPECT_EQ(cluster_of(with_cluster("pipelining = {}")).pipelining, PipeliningSettings{});
     const RouteSettings plain = route_of(forwarding(""));
     EXPECT_FALSE(plain.retry || plain.rate_limit || plain.fault);
     const ClusterSettings cluster = cluster_of(with_cluster(""));
-    EXPECT_FALSE(cluster.health || cluster.outlier || cluster.channel);
+    EXPECT_FALSE(cluster.health || cluster.outlier || cluster.pipelining);
 }
 
 TEST(ConfigPolicies, TheDefaultTimeoutOfACheckFollowsItsIntervalAndItsThreshold) {
@@ -135,7 +135,7 @@ stall_timeout = "250ms"
     EXPECT_EQ(cluster.health, health);
     EXPECT_EQ(cluster.outlier, (OutlierSettings{1, 1s, 10}));
     EXPECT_EQ(cluster.limits, (LimitSettings{4, 5, 6, 7s}));
-    EXPECT_EQ(cluster.channel, (ChannelSettings{1, 1024, 250ms}));
+    EXPECT_EQ(cluster.pipelining, (PipeliningSettings{1, 1024, 250ms}));
     EXPECT_EQ(cluster.panic_percent, 30u);
 }
 

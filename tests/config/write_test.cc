@@ -129,7 +129,7 @@ Settings unusual_settings() {
     b.health->kind = HealthKind::kTcp;
     b.health->unhealthy_after = 7;
     b.limits.hold = 5min;
-    a.channel = ChannelSettings{64, 1, 1ms};
+    a.pipelining = PipeliningSettings{64, 1, 1ms};
     s.clusters = {a, b};
     return s;
 }
