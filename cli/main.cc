@@ -516,8 +516,8 @@ void CommandLine::add_demo() {
     auto* demo = app_.add_subcommand(
         "demo", "Take a tour of the features, then leave a small fleet running to experiment with");
     auto* scenario = demo->add_option("scenario", demo_options_.scenario,
-                                   "Run only this scenario; the fleet keeps running only after `fleet`")
-                      ->check(CLI::IsMember(cli::demo_scenario_names()));
+                                      "Run only this scenario; the fleet keeps running only after `fleet`")
+                         ->check(CLI::IsMember(cli::demo_scenario_names()));
     auto* exit_flag = demo->add_flag("--exit", demo_options_.exit_after_scenarios,
                                      "Exit after the scenarios, with code 1 if one of them failed");
     demo->add_flag("--skip-scenarios", demo_options_.skip_scenarios,

@@ -48,7 +48,7 @@ Result<ExactlyOnceOption> parse_exactly_once_option(const std::vector<std::strin
 }
 
 std::string exactly_once_routes(const ExactlyOnceOption& exactly_once, std::string_view more_lines,
-                          const std::vector<std::string>& key_settings) {
+                                const std::vector<std::string>& key_settings) {
     std::string text;
     for (std::size_t i = 0; i < exactly_once.paths.size(); ++i) {
         text += "\n[[route]]\nname     = \"exactly-once-" + std::to_string(i + 1) + "\"\n";

@@ -33,6 +33,6 @@ Result<ExactlyOnceOption> parse_exactly_once_option(const std::vector<std::strin
 // Returns a [[route]] for each path, for the listener `inbound`, the cluster `app` and the store `keys`.
 // Each route also gets `more_lines`, and its idempotency table gets `key_settings`, such as `ttl = "7d"`.
 std::string exactly_once_routes(const ExactlyOnceOption& exactly_once, std::string_view more_lines,
-                          const std::vector<std::string>& key_settings = {});
+                                const std::vector<std::string>& key_settings = {});
 
 }  // namespace outrider::config

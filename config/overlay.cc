@@ -85,7 +85,7 @@ CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
 // which the local config file reaches that endpoint. The file may let some requests bypass the guard, such as
 // health checks. A version may let only those same requests bypass it.
 bool is_allowed_by_local_config(const RouteSettings& route, const CoveringRoutes& covering,
-                            const std::set<const RouteSettings*>& own_routes) {
+                                const std::set<const RouteSettings*>& own_routes) {
     // Stays true as long as, for every guarded route seen so far, the version has a route before `route` that
     // takes its requests.
     bool shielded = true;
@@ -171,7 +171,8 @@ class LossReporter {
             allowed ? "; these two config versions must not run side by side, so use --allow "
                     : "; if this is intended, use --allow ";
         diagnostics_.lost_safety_check(
-            key, what + advice + std::string(found.safety_check) + (at_once ? " --now" : ""), found.safety_check);
+            key, what + advice + std::string(found.safety_check) + (at_once ? " --now" : ""),
+            found.safety_check);
     }
 
   private:
@@ -184,7 +185,7 @@ class LossReporter {
 };
 
 void check_safety_checks(const Routing& own, const Routing& version, const Proposal& proposal,
-                      const EnvLookup& env, Diagnostics& diagnostics) {
+                         const EnvLookup& env, Diagnostics& diagnostics) {
     std::vector<Weakening> lost_from_own = weakenings(own.settings, version.settings);
     std::vector<std::string> reported;
     LossReporter reporter(proposal, diagnostics);
@@ -269,7 +270,7 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     // stay intact even if a variable's value equals one of their words.
     if (valid && proposal != nullptr)
         check_safety_checks({*alone.settings, own_document}, {settings, version_document}, *proposal, env,
-                         diagnostics);
+                            diagnostics);
     if (guards_kept && !diagnostics.has_errors()) result.settings = std::move(settings);
     const std::vector<Diagnostic> lost = diagnostics.take();
     result.diagnostics.insert(result.diagnostics.end(), lost.begin(), lost.end());

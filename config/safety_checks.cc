@@ -260,9 +260,10 @@ class Comparison {
 
     bool exhausted() const { return work_ > kSafetyCheckWorkMax; }
 
-    void record_loss(std::string_view safety_check, std::size_t old_index, std::optional<std::size_t> new_index,
-                     std::string_view reason) {
-        found_.push_back({.safety_check = safety_check, .before = old_index, .after = new_index, .reason = reason});
+    void record_loss(std::string_view safety_check, std::size_t old_index,
+                     std::optional<std::size_t> new_index, std::string_view reason) {
+        found_.push_back(
+            {.safety_check = safety_check, .before = old_index, .after = new_index, .reason = reason});
     }
 
     // Asks `judge` about each new route in `candidates` that gets requests of the old route. Only requests
@@ -306,7 +307,8 @@ class Comparison {
         }
 
         // The remaining requests match none of the candidates.
-        const std::string_view why = check_requests(safety_check, *wanted, old_index, new_.routes.size(), loss_check);
+        const std::string_view why =
+            check_requests(safety_check, *wanted, old_index, new_.routes.size(), loss_check);
         if (why.empty()) return false;
         record_loss(safety_check, old_index, std::nullopt, why);
         return true;
@@ -316,8 +318,8 @@ class Comparison {
     // affected requests. A `new_index` past the last route means that no new route matches. shadows() cannot
     // detect that several routes cover `requests` together, so the requests are split by method and path into
     // parts that only a single route can cover.
-    std::string_view check_requests(std::string_view safety_check, MatchSettings requests, std::size_t old_index,
-                                    std::size_t new_index, LossCheck loss_check) {
+    std::string_view check_requests(std::string_view safety_check, MatchSettings requests,
+                                    std::size_t old_index, std::size_t new_index, LossCheck loss_check) {
         const std::string& listener = old_.routes[old_index].listener;
         const auto taken = [&](const Side& side, std::size_t end, const MatchSettings& part) {
             return std::any_of(side.routes.data(), side.routes.data() + end, [&](const Route& earlier) {

@@ -36,7 +36,7 @@ struct Shorthand {
     std::vector<std::string> command{};
     ExactlyOnceOption exactly_once{};
     std::string key_header{};  // idempotency.header
-    std::string key_ttl{};  // idempotency.ttl
+    std::string key_ttl{};     // idempotency.ttl
 };
 
 // Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are

@@ -365,7 +365,7 @@ std::string explain(const Weakening& found, const Value& before, const Value& af
 }
 
 std::vector<LostSafetyCheck> lost_safety_checks(std::string_view before, std::string_view after,
-                                           std::string_view service) {
+                                                std::string_view service) {
     const Value old_document = document_of(before);
     const Value new_document = document_of(after);
     const Settings old_settings = routing_settings(old_document, service);

@@ -46,16 +46,16 @@ VersionText version_from(const std::string& name, std::string_view file, std::st
 
 struct LostSafetyCheck {
     std::string safety_check;  // a word of `--allow`
-    std::string text;       // "route 'pay' loses its callers"
+    std::string text;          // "route 'pay' loses its callers"
 };
 
-// Returns the guardrails (safety_checks.h) that are lost if the text `after` replaces `before`. Each text is a
-// whole file or a stored version. A text that is empty or not TOML has no routes.
+// Returns the guardrails (safety_checks.h) that are lost if the text `after` replaces `before`. Each text is
+// a whole file or a stored version. A text that is empty or not TOML has no routes.
 //
 // A route without a namespace is assumed to have the namespace `service`. Whether that is true depends on the
 // route's store, so the sidecars check this case again.
 std::vector<LostSafetyCheck> lost_safety_checks(std::string_view before, std::string_view after,
-                                           std::string_view service = {});
+                                                std::string_view service = {});
 
 // Returns a sentence that describes `found`. It names the routes as the two documents write them.
 std::string explain(const Weakening& found, const Value& before, const Value& after);

@@ -63,7 +63,8 @@ class Sidecar:
         taken = set()
         self.port, self.admin = free_port(taken), free_port(taken)
         config, log = directory.with_suffix(".toml"), directory.with_suffix(".log")
-        config.write_text(CONFIG.format(admin=self.admin, port=self.port, backend=backend, directory=directory))
+        config.write_text(CONFIG.format(admin=self.admin, port=self.port, backend=backend,
+                                        directory=directory))
         self.child = Child([program, "run", "-c", config], None, log=log)
         if not all(wait_for_port(port, self.child) for port in (self.port, self.admin)):
             sys.exit(f"bench/day: outrider does not start:\n{log.read_text()}")

@@ -231,7 +231,7 @@ std::string options_to_repeat(const CLI::App& undo) {
 }
 
 std::vector<rollout::Undo::Loss> safety_checks_lost_between(const std::string& before,
-                                                         const std::string& after) {
+                                                            const std::string& after) {
     std::vector<rollout::Undo::Loss> out;
     for (config::LostSafetyCheck& lost : config::lost_safety_checks(before, after))
         out.push_back({std::move(lost.safety_check), std::move(lost.text)});
@@ -284,7 +284,8 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutArguments>&
     };
     apply.add_option_function<std::string>("--canary-duration", take_watch,
                                            "Duration of the canary phase (default 60s)");
-    apply.add_flag_callback("--now", [arguments] { arguments->plan.canary_phase = false; }, "Skip the canary phase");
+    apply.add_flag_callback(
+        "--now", [arguments] { arguments->plan.canary_phase = false; }, "Skip the canary phase");
     apply.add_flag("--dry-run", arguments->plan.dry_run,
                    "Validate the file on all sidecars without changing anything");
     apply.callback([arguments] { *arguments->options->exit_code = apply_file(*arguments); });

@@ -55,8 +55,8 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
          config::lost_safety_checks(current, version.text, plan.keys.service)) {
         lost.push_back(fmt::format("{}; this requires --allow {}{}", one.text, one.safety_check,
                                    config::needs_now(one.safety_check) ? " --now" : ""));
-        const bool allowed =
-            rollout::listed(plan.allow, one.safety_check) && !(plan.canary_phase && config::needs_now(one.safety_check));
+        const bool allowed = rollout::listed(plan.allow, one.safety_check) &&
+                             !(plan.canary_phase && config::needs_now(one.safety_check));
         if (certain && !allowed && plan.objection.empty()) plan.objection = lost.back();
     }
     print_diff_lines(run, "warning", lost, changes_max);

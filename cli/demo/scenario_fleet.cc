@@ -23,7 +23,7 @@ std::string text_of_step(const Process& command, const std::string& step) {
         if (json.is_object() && json.value("step", "") == step) return json.value("text", "");
     }
     throw ScenarioFailure{.reason =
-                           fmt::format("the rollout did not end as \"{}\":\n{}", step, command.output())};
+                              fmt::format("the rollout did not end as \"{}\":\n{}", step, command.output())};
 }
 
 std::size_t version_of(const Sidecar& sidecar) {

@@ -26,8 +26,8 @@ void show_keys(Stage& stage) {
     const bool replayed = second.body == first.body && third.body == first.body;
 
     report("without Outrider", "{} processed", executed_without);
-    report("with Outrider", "{} processed; the client got {}, {} and {}, with {}", executed_with, first.status,
-           second.status, third.status, replayed ? "the same body" : "different bodies");
+    report("with Outrider", "{} processed; the client got {}, {} and {}, with {}", executed_with,
+           first.status, second.status, third.status, replayed ? "the same body" : "different bodies");
     check(executed_without == 3, "without Outrider, the ledger did not process every duplicate");
     check(executed_with == 1, "the payment was not processed exactly once");
     check(replayed, "a retry did not get the stored response");

@@ -130,7 +130,7 @@ void Stage::wait_for(const std::string& event, FunctionRef<bool()> has_happened)
             const std::optional<int> code = process.exit_code();
             if (!code || !process.is_server()) continue;
             throw ScenarioFailure{.reason = fmt::format("{} exited with code {}:\n{}", process.name(), *code,
-                                                     process.output())};
+                                                        process.output())};
         }
     }
 }

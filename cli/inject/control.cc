@@ -43,7 +43,8 @@ std::string gossip_pool(const Workload& workload, const InjectPlan& plan) {
 std::vector<std::string> control_nodes(const InjectPlan& plan) {
     std::vector<std::string> nodes;
     for (int node = 0; node < kControlNodes; ++node)
-        nodes.push_back(fmt::format("{0}-{1}.{0}.{2}.svc:{3}", kControlName, node, plan.control, kControlPort));
+        nodes.push_back(
+            fmt::format("{0}-{1}.{0}.{2}.svc:{3}", kControlName, node, plan.control, kControlPort));
     return nodes;
 }
 
@@ -68,7 +69,8 @@ void add_control_variables(const Workload& workload, const InjectPlan& plan, Jso
 
     // `outrider ctl` reads these two. A user-supplied config file may give the service another name.
     set_value("OUTRIDER_ENDPOINTS", fmt::to_string(fmt::join(control_nodes(plan), ",")));
-    if (!plan.custom_config) set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
+    if (!plan.custom_config)
+        set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
 }
 
 // The volume keeps the current version while a crashed sidecar restarts. It is in memory, because the cluster
@@ -201,7 +203,7 @@ Json control_egress_rules(const Workload& workload, const InjectPlan& plan) {
     if (plan.control.empty()) return Json::array();
     const Json gossip = {{"to", gossip_peers(workload, plan)}, {"ports", udp_and_tcp(plan.gossip_port)}};
     const Json control_plane = {{"to", peers_in_namespace(plan.control, "app", kControlName)},
-                         {"ports", Json::array({{{"port", kControlPort}}})}};
+                                {"ports", Json::array({{{"port", kControlPort}}})}};
     const Json dns = {{"to", peers_in_namespace("kube-system", "k8s-app", "kube-dns")},
                       {"ports", udp_and_tcp(kDnsPort)}};
     return Json::array({gossip, control_plane, dns});

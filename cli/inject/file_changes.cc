@@ -235,7 +235,8 @@ Result<std::string> canonical_changes(std::string_view text, const std::string& 
 }
 
 SidecarFile with_changes(std::string_view file, std::string_view changes,
-                         const std::vector<std::string>& exactly_once_paths, const config::HostPort& application) {
+                         const std::vector<std::string>& exactly_once_paths,
+                         const config::HostPort& application) {
     config::Diagnostics none("");
     const config::Value written = config::parse_document(file, none);
     config::Value merged = written;

@@ -39,7 +39,8 @@ struct SidecarFile {
 // (--exactly-once) are created after the merge, so the changes also apply to them. Throws InjectRefusal if
 // such a route cannot be created for a path.
 SidecarFile with_changes(std::string_view file, std::string_view changes,
-                         const std::vector<std::string>& exactly_once_paths, const config::HostPort& application);
+                         const std::vector<std::string>& exactly_once_paths,
+                         const config::HostPort& application);
 
 // The user never sees the merged file. So this function moves the diagnostics of `merged` to their lines in
 // `changes`, the text of the user's file `name`. A setting that inject wrote gets the line of the user's

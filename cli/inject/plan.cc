@@ -352,7 +352,8 @@ std::string at_most_once_path(const InjectPlan& plan) {
 
         const auto takes_each_post = [&](const config::RouteSettings& route) {
             const config::MatchSettings& match = route.match;
-            return route.listener == is_exactly_once->listener && match.host.empty() && match.headers.empty() &&
+            return route.listener == is_exactly_once->listener && match.host.empty() &&
+                   match.headers.empty() &&
                    (match.methods.empty() || contains(match.methods, std::string("POST"))) &&
                    path_matches(match.path, match.path_prefix, path);
         };
@@ -367,8 +368,8 @@ bool fulfils_options(const InjectPlan& plan) {
     const config::Settings& settings = *plan.settings;
     if (!plan.keys_secret.empty()) {
         const auto has_keys = [&plan](const config::RouteSettings& route) {
-            return route.idempotency &&
-                   (!plan.exactly_once.all || route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce);
+            return route.idempotency && (!plan.exactly_once.all ||
+                                         route.idempotency->on_unknown == config::OnUnknown::kExactlyOnce);
         };
         // The search omits the dollar sign before the brace, because it may be written as an escape sequence.
         if (plan.file.find(std::string("{") + kKeysVariable) == std::string::npos ||

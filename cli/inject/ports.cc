@@ -368,7 +368,8 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     }
     if (!candidates.empty()) return on_loopback(candidates.front().number);
 
-    if (plan.cold() && !plan.custom_config && std::ranges::none_of(service_ports(workload), leads_to_sidecar)) {
+    if (plan.cold() && !plan.custom_config &&
+        std::ranges::none_of(service_ports(workload), leads_to_sidecar)) {
         workload.warn(
             "no container declares a port, so the sidecar will not accept requests; if the program has a "
             "port, add it to the container's `ports`");

@@ -223,7 +223,8 @@ Value exactly_once_copy(Value route, const std::string& path, std::size_t number
     return route;
 }
 
-void exactly_once(Value& merged, OptOuts& opt_outs, const Words& patterns, const config::HostPort& application) {
+void exactly_once(Value& merged, OptOuts& opt_outs, const Words& patterns,
+                  const config::HostPort& application) {
     if (!has(merged, "route")) return;
     std::vector<Value>& routes = set_default(merged, "route", {}).elements;
     std::vector<Value> originals = std::exchange(routes, {});
@@ -236,7 +237,8 @@ void exactly_once(Value& merged, OptOuts& opt_outs, const Words& patterns, const
             routes.push_back(std::move(route));
         };
         Value& original = originals[i];
-        const bool supports_exactly_once = has(original, kKeys) && leads_to_application(merged, original, application);
+        const bool supports_exactly_once =
+            has(original, kKeys) && leads_to_application(merged, original, application);
         if (supports_exactly_once && has_only_exactly_once_paths(original, patterns)) {
             turn_exactly_once_on(original);
         } else if (supports_exactly_once) {
@@ -269,8 +271,8 @@ OptOuts inherit_protections(config::Value& merged, const config::Value& written,
     return route_inheritance::inherit(merged, written, application);
 }
 
-void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs, const std::vector<std::string>& paths,
-                 const config::HostPort& application) {
+void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs,
+                                const std::vector<std::string>& paths, const config::HostPort& application) {
     route_inheritance::exactly_once(merged, opt_outs, paths, application);
 }
 

@@ -22,7 +22,7 @@ OptOuts inherit_protections(config::Value& merged, const config::Value& written,
 // Makes `paths` exactly-once on each route to the application that uses idempotency keys. If such a route
 // also matches other paths, an exactly-once copy is inserted before it, which shifts the indexes in
 // `opt_outs`. Throws InjectRefusal if the copy would rewrite requests differently.
-void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs, const std::vector<std::string>& paths,
-                 const config::HostPort& application);
+void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs,
+                                const std::vector<std::string>& paths, const config::HostPort& application);
 
 }  // namespace outrider::cli

@@ -131,7 +131,8 @@ std::string forwarding_line(const Workload& workload) {
 }
 
 std::string idempotency_table(const InjectPlan& plan) {
-    return plan.exactly_once.all ? R"({ store = "keys", on_unknown = "exactly-once" })" : R"({ store = "keys" })";
+    return plan.exactly_once.all ? R"({ store = "keys", on_unknown = "exactly-once" })"
+                                 : R"({ store = "keys" })";
 }
 
 std::string shared_store_table() {
@@ -277,7 +278,8 @@ std::string lines_for_options(const InjectPlan& plan) {
     const std::string guard =
         plan.standby ? "leader_guard = " + config::string_literal(plan.lease) + "\n" : "";
     if (!plan.exactly_once.paths.empty())
-        text += "\n# Before your service's [[route]]:" + config::exactly_once_routes(plan.exactly_once, guard);
+        text +=
+            "\n# Before your service's [[route]]:" + config::exactly_once_routes(plan.exactly_once, guard);
     if (plan.standby || !plan.keys_secret.empty()) text += "\n# In your service's [[route]]:\n" + guard;
     if (!plan.keys_secret.empty()) text += "idempotency = " + idempotency_table(plan) + "\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";

@@ -10,8 +10,8 @@
 #include "cli/inject/autoscalers.h"
 #include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
-#include "config/safety_checks.h"
 #include "config/rules/reachable_clusters.h"
+#include "config/safety_checks.h"
 #include "config/text/syntax.h"
 
 namespace outrider::cli {

@@ -56,7 +56,7 @@ void check_response_fits(const IdempotencySettings& keys, const StoreSettings& s
 }
 
 void check_exactly_once(const IdempotencySettings& keys, const StoreSettings& store, const std::string& key,
-                 Diagnostics& diagnostics) {
+                        Diagnostics& diagnostics) {
     if (keys.on_unknown != OnUnknown::kExactlyOnce || store.kind == StoreKind::kPostgres) return;
     diagnostics.error(
         key,

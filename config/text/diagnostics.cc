@@ -77,7 +77,8 @@ void Diagnostics::unknown_key(Position at, std::string_view key, const std::stri
     if (!overflowed_) list_.back().unknown_key = true;
 }
 
-void Diagnostics::lost_safety_check(std::string_view key, std::string_view reason, std::string_view safety_check) {
+void Diagnostics::lost_safety_check(std::string_view key, std::string_view reason,
+                                    std::string_view safety_check) {
     error(key, reason);
     if (!overflowed_) list_.back().safety_check = safety_check;
 }

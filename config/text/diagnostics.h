@@ -43,7 +43,8 @@ struct Diagnostic {
     // True if the error is that this version of outrider does not know the key.
     bool unknown_key = false;
 
-    // Names the guardrail (config/safety_checks.h) whose loss this error reports. Empty for other diagnostics.
+    // Names the guardrail (config/safety_checks.h) whose loss this error reports. Empty for other
+    // diagnostics.
     std::string safety_check{};
 };
 

@@ -32,7 +32,8 @@ bool Shares::reserve(const Charges& charges, store::Store& store) {
         std::uint64_t total = bytes + in_flight_[service];
         for (const std::string& prefix : options_.prefixes) {
             for (const char* const key_prefix : kServiceKeyPrefixes) {
-                const store::Store::Usage usage = store.usage((prefix + key_prefix).append(service).append("/"));
+                const store::Store::Usage usage =
+                    store.usage((prefix + key_prefix).append(service).append("/"));
                 total += full ? usage.bytes : usage.newest_bytes;
             }
         }

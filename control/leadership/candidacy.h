@@ -29,8 +29,8 @@
 namespace outrider::leadership {
 
 enum class State : std::uint8_t {
-    kIneligible,      // unhealthy, draining, or just transferred
-    kFollowing,  // could lead, but does not
+    kIneligible,  // unhealthy, draining, or just transferred
+    kFollowing,   // could lead, but does not
     kLeading,
     kReleasing,  // in a handover
 };
@@ -130,8 +130,8 @@ class Candidacy {
     // Abandons the round in progress, if any.
     virtual void abort_round() = 0;
 
-    // Runs after own_term_ is reset. If `released` is true, the lease has not expired yet, so the subclass must
-    // notify the other members.
+    // Runs after own_term_ is reset. If `released` is true, the lease has not expired yet, so the subclass
+    // must notify the other members.
     virtual void own_term_ended(bool released) = 0;
 
     // Schedules the next round after a random delay within these bounds. An override may delay it further.

@@ -340,10 +340,10 @@ void Election::win() {
     const Instant until = round_->sent + trusted_for;
     if (!own_term_) {
         own_term_ = Leader{.name = settings_.self,
-                       .host = {},
-                       .port = settings_.port,
-                       .token = round_->token,
-                       .since = now_};
+                           .host = {},
+                           .port = settings_.port,
+                           .token = round_->token,
+                           .since = now_};
     }
     own_term_->until = until;
 
@@ -377,7 +377,9 @@ void Election::own_term_ended(bool released) {
 // A process that does not lead first waits for the known lease to end.
 void Election::schedule_round(Duration delay_min, Duration delay_max) {
     const Instant from =
-        own_term_ ? now_ : std::max({now_, votes_at_, ineligible_until_, heard_.until, yields_until_.value_or(now_)});
+        own_term_
+            ? now_
+            : std::max({now_, votes_at_, ineligible_until_, heard_.until, yields_until_.value_or(now_)});
     next_round_at_ = from + uniform(delay_min, delay_max, random_);
 }
 

@@ -115,7 +115,8 @@ class RequestWait {
         const bool protects_writes =
             write_grace.nobody_may_lead && (requests.has_writes || requests.abort_leaves_unknown_key);
         if (protects_writes) abort_at_ = Instant::max();
-        if (!last_reason_to_wait_at_ || responded || requests.abort_leaves_unknown_key || protects_writes) last_reason_to_wait_at_ = now;
+        if (!last_reason_to_wait_at_ || responded || requests.abort_leaves_unknown_key || protects_writes)
+            last_reason_to_wait_at_ = now;
         const Duration notice_time = requests.has_writes ? write_grace.check_interval : Duration(0);
         if (now >= *last_reason_to_wait_at_ + std::max(kUrgentWait, notice_time)) return Duration(0);
         return std::max(limits.request_wait(kind), write_grace.check_interval);

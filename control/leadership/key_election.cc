@@ -203,10 +203,10 @@ void KeyElection::win(Token token) {
     const Instant until = lease_sent_at_ + settings_.lease - drift(settings_.lease);
     if (!own_term_) {
         own_term_ = Leader{.name = settings_.self,
-                       .host = settings_.host,
-                       .port = settings_.port,
-                       .token = token,
-                       .since = now_};
+                           .host = settings_.host,
+                           .port = settings_.port,
+                           .token = token,
+                           .since = now_};
     }
     own_term_->until = until;
 

@@ -176,10 +176,10 @@ void LeaseElection::on_claimed(Step step) {
     if (!own_term_) {
         if (step == Step::kRenew || !may_lead()) return;
         own_term_ = Leader{.name = settings_.self,
-                       .host = settings_.host,
-                       .port = settings_.port,
-                       .token = record_.token,
-                       .since = now_};
+                           .host = settings_.host,
+                           .port = settings_.port,
+                           .token = record_.token,
+                           .since = now_};
     }
     own_term_->until = until;
     renewed_version_ = record_.version;

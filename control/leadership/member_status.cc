@@ -95,7 +95,8 @@ StatusProto to_proto(const MemberStatus& in) {
     }
 
     out.set_knows_positions(in.knows_positions);
-    if (in.succession_status) *out.mutable_succession_status() = succession_status_to_proto(*in.succession_status);
+    if (in.succession_status)
+        *out.mutable_succession_status() = succession_status_to_proto(*in.succession_status);
 
     if (in.reach != ReachStatus{}) *out.mutable_reach() = to_proto(in.reach);
     return out;
@@ -116,7 +117,8 @@ MemberStatus from_proto(const StatusProto& in) {
                      static_cast<TransferReply::Stage>(in.reply().stage()), in.reply().refusal()};
 
     out.knows_positions = in.knows_positions();
-    if (in.has_succession_status()) out.succession_status = succession_status_from_proto(in.succession_status());
+    if (in.has_succession_status())
+        out.succession_status = succession_status_from_proto(in.succession_status());
 
     out.reach = from_proto(in.reach());
     return out;
@@ -128,8 +130,8 @@ bool in_bounds(const StatusProto& in) {
     if (in.leads() > kTokenMax || in.reply().refusal().size() > kRefusalBytesMax) return false;
 
     const StatusProto::SuccessionStatus& succession_status = in.succession_status();
-    if (std::max({succession_status.position().token(), succession_status.leader(), succession_status.last().token(),
-                  succession_status.required().token()}) > kTokenMax)
+    if (std::max({succession_status.position().token(), succession_status.leader(),
+                  succession_status.last().token(), succession_status.required().token()}) > kTokenMax)
         return false;
 
     return in_bounds(in.reach());

@@ -199,8 +199,9 @@ class ServiceList {
             R"(<details id="{0}:{1}"{2}><summary><span>{1}</span><span class="dot {3}">{4}</span>)"
             R"(<span class="wide">{5} of {6}</span><span class="wide">{7}</span></summary><div class="inside">)",
             name_of(service.severity), html_text(service.name), open ? " open" : "",
-            service.sidecars.empty() && service.severity == Severity::kHealthy ? "soft"
-                                                                            : css_class_of(service.severity),
+            service.sidecars.empty() && service.severity == Severity::kHealthy
+                ? "soft"
+                : css_class_of(service.severity),
             service_state(service, problems), rollout::with_commas(service.ready),
             rollout::with_commas(service.sidecars.size()),
             service.version == 0 ? "local files" : std::to_string(service.version));

@@ -115,7 +115,8 @@ void CanaryAnalysis::add_report(Reporter& reporter, const Counts& counts) {
     before = counts;
 }
 
-CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate(Instant now, const std::map<std::string, Counts>& reports) {
+CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate(Instant now,
+                                                      const std::map<std::string, Counts>& reports) {
     if (result_ == CanaryResult::kBad) return result_;
     std::erase_if(reporters_, [&](const auto& known) { return !reports.contains(known.first); });
 
@@ -150,8 +151,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::conclude() {
     if (worst_route_.evidence >= RouteAnalysis::Evidence::kStrong) {
         result_ = fail_canary_phase(worst_route_.text);
     } else if (suspect_rounds_ > kStreak) {
-        result_ =
-            fail_canary_phase("the canaries still look worse than the others after three times the canary duration");
+        result_ = fail_canary_phase(
+            "the canaries still look worse than the others after three times the canary duration");
     } else if (suspect_rounds_ == 0) {
         return CanaryResult::kGood;
     }
@@ -201,8 +202,8 @@ CanaryAnalysis::Margins CanaryAnalysis::margins_for(const Sample& usual) const {
 // streak.
 bool CanaryAnalysis::compare(Reporter& canary, const Margins& margins) {
     const Sample own = sample_of(canary.unanalyzed, kRejections);
-    const bool more = fails_more(sample_of(canary.unanalyzed, kFailures), canary.unanalyzed_baseline[kFailures],
-                                 margins.failures) ||
+    const bool more = fails_more(sample_of(canary.unanalyzed, kFailures),
+                                 canary.unanalyzed_baseline[kFailures], margins.failures) ||
                       fails_more(own, canary.unanalyzed_baseline[kRejections], margins.rejections);
     if (own.requests >= kRequestsMin || (more && own.bad >= kFailuresMin)) {
         canary.streak = more ? canary.streak + 1 : 0;
@@ -236,7 +237,7 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::close_round(Instant now) {
     const bool suspect = std::min({requests, alerts, traffic}) == CanaryResult::kSuspect;
     suspect_rounds_ = suspect ? suspect_rounds_ + 1 : 0;
     return suspect || worst_route_.evidence != RouteAnalysis::Evidence::kNone ? CanaryResult::kSuspect
-                                                                           : CanaryResult::kGood;
+                                                                              : CanaryResult::kGood;
 }
 
 CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_requests() {

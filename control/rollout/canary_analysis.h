@@ -5,8 +5,8 @@
 // version affects all canaries permanently. A *window* is the difference between two reports of one sidecar.
 // A *round* evaluates one window of each sidecar.
 //
-// This class evaluates each sidecar as a whole, including its alerts. RouteAnalysis evaluates individual routes.
-// Routes with a leader_guard are evaluated only by GuardedRouteAnalysis.
+// This class evaluates each sidecar as a whole, including its alerts. RouteAnalysis evaluates individual
+// routes. Routes with a leader_guard are evaluated only by GuardedRouteAnalysis.
 #pragma once
 
 #include <set>

@@ -13,8 +13,8 @@
 
 #include <set>
 
-#include "control/rollout/command.h"
 #include "control/rollout/canary_analysis.h"
+#include "control/rollout/command.h"
 
 namespace outrider::rollout {
 

@@ -260,14 +260,16 @@ void Coordinator::try_version(bool agreed) {
     // report again near the end of the canary phase.
     const auto is_over = [&](Duration time) {
         const Instant end = stage_began_ + time;
-        return now_ >= end && !analysis_.round_open() && std::ranges::all_of(canaries_, [&](const auto& canary) {
+        return now_ >= end && !analysis_.round_open() &&
+               std::ranges::all_of(canaries_, [&](const auto& canary) {
                    return canary.second.millis != 0 && canary.second.reported_at >= end - 2s;
                });
     };
     const bool overdue = is_over(CanaryAnalysis::kOverdueFactor * plan_.watch);
     if (overdue) canary_result = analysis_.conclude();
-    const bool looks_harmless = canary_result == CanaryAnalysis::CanaryResult::kGood ||
-                                (canary_result == CanaryAnalysis::CanaryResult::kTooFew && !analysis_.suspects_a_route());
+    const bool looks_harmless =
+        canary_result == CanaryAnalysis::CanaryResult::kGood ||
+        (canary_result == CanaryAnalysis::CanaryResult::kTooFew && !analysis_.suspects_a_route());
     const std::string summary = some_names(next_.canaries) + ": " + analysis_.summary();
 
     if (canary_result == CanaryAnalysis::CanaryResult::kBad) {

@@ -82,7 +82,8 @@ bool Coordinator::leaders_have_tried(bool overdue) {
     for (const std::string& group : changed_groups()) {
         const GroupCanary canary_phase = canary_phase_of(group);
         if (canary_phase.tried) continue;
-        const bool leader_missing = canary_phase.requested && (!canary_phase.led || !canary_phase.recruit.empty());
+        const bool leader_missing =
+            canary_phase.requested && (!canary_phase.led || !canary_phase.recruit.empty());
         (leader_missing ? leaderless : idle).push_back(group);
     }
 

@@ -75,7 +75,8 @@ struct Fleet {
 // Returns the key prefixes to read, each for get() or range_of(). An empty `service` stands for all services.
 std::vector<std::string> fleet_key_prefixes(const std::string& prefix, const std::string& service = {});
 
-// Builds the fleet from the keys that were read, in any order. It ignores keys outside of fleet_key_prefixes().
+// Builds the fleet from the keys that were read, in any order. It ignores keys outside of
+// fleet_key_prefixes().
 Fleet fleet_of(const std::string& prefix, const TxnResult& reply);
 
 // Returns "failing", "warning" or "healthy".

@@ -330,7 +330,7 @@ void decode(std::string_view text, Report& out) {
     out.no_version = json::flag_of(json::at(in, "no_version")).value_or(false);
     out.health = as_health(in);
     out.local_config = {as_lines(json::at(in, "own_file_weaker"), kLinesMax),
-                    as_lines(json::at(in, "own_file_stricter"), kLinesMax)};
+                        as_lines(json::at(in, "own_file_stricter"), kLinesMax)};
     out.counts = as_counts(json::at(in, "trial"));
     out.requests_per_minute = as_number(json::at(in, "requests_per_minute"));
     out.public_keys = as_lines(json::at(in, "public_keys"), kLinesMax);

@@ -235,7 +235,8 @@ struct Current {
     std::uint64_t previous = 0;  // what `undo` restores
     std::string signature{};     // see signatures.h
 
-    // Lists the digests of the sidecars' local config files at the commit (local_configs.h). Empty means unknown.
+    // Lists the digests of the sidecars' local config files at the commit (local_configs.h). Empty means
+    // unknown.
     Lines local_configs{};
 };
 
@@ -294,7 +295,7 @@ struct Report {
 struct Next {
     VersionId id;
     std::string by;
-    std::string file;    // names the text in diagnostics
+    std::string file;           // names the text in diagnostics
     bool canary_phase = false;  // false with --now
 
     // Both lists of sidecars are empty until the canary phase begins.

@@ -22,7 +22,8 @@ std::string known_safety_checks(const Lines& words) {
 }  // namespace
 
 std::string describe(const LocalConfigDifference& file) {
-    const std::string weaker = known_safety_checks(file.weaker), stricter = known_safety_checks(file.stricter);
+    const std::string weaker = known_safety_checks(file.weaker),
+                      stricter = known_safety_checks(file.stricter);
     if (stricter.empty()) return weaker.empty() ? "" : "weaker in " + weaker;
     return (weaker.empty() ? "" : "weaker in " + weaker + " and ") + "stricter in " + stricter;
 }

@@ -12,7 +12,8 @@ namespace outrider::rollout {
 // Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no guardrail differs.
 std::string describe(const LocalConfigDifference& file);
 
-// Returns Current::local_configs for a commit. With more than kLocalConfigsMax different files, the list is empty.
+// Returns Current::local_configs for a commit. With more than kLocalConfigsMax different files, the list is
+// empty.
 Lines local_configs_of(const View& view);
 
 // Returns whether the deployed file equals neither the current version nor a file that the sidecars

@@ -9,8 +9,8 @@ namespace {
 
 // A route is worse if its share of bad requests exceeds the usual share by this much. The index is a Level.
 constexpr std::array kRouteMargins{0.05, 0.1, 0.5};
-// CanaryAnalysis detects a rise in failures of one percentage point, but skips guarded routes, so the same margin is
-// applied to them here.
+// CanaryAnalysis detects a rise in failures of one percentage point, but skips guarded routes, so the same
+// margin is applied to them here.
 constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
 // Without a history, the judge cannot know how many rejections are normal.
 constexpr std::array kMarginsWithoutPast{0.05, 0.5, 0.5};
@@ -44,7 +44,8 @@ Sample baseline_of(Sample elsewhere, const Sample& before) {
     return elsewhere;
 }
 
-RouteAnalysis::Evidence evidence_of(double p_value, const Sample& own, unsigned worse_windows, bool far_worse) {
+RouteAnalysis::Evidence evidence_of(double p_value, const Sample& own, unsigned worse_windows,
+                                    bool far_worse) {
     using Evidence = RouteAnalysis::Evidence;
     if (p_value <= kCertainPValue && worse_windows >= kRoundsMin)
         return far_worse || worse_windows >= kWorseWindowsMin ? Evidence::kCertain : Evidence::kStrong;

@@ -259,14 +259,14 @@ std::vector<Undo::Loss> Undo::losses_to_local_configs(std::uint64_t from, const 
 
     std::vector<Loss> lost;
     for (const auto& [safety_check, names] : weaker)
-        lost.push_back({safety_check, fmt::format("{}: the local config file is weaker in {}", some_names(names),
-                                               safety_check)});
+        lost.push_back({safety_check, fmt::format("{}: the local config file is weaker in {}",
+                                                  some_names(names), safety_check)});
     for (const SafetyCheckWord& safety_check : kSafetyCheckWords) {
         if (compared || text.find(safety_check.setting) == std::string::npos) continue;
-        lost.push_back(
-            {std::string(safety_check.allow), fmt::format("no sidecar serves version {}, so none can tell "
-                                                       "whether its local config file has that version's {}",
-                                                       from, safety_check.allow)});
+        lost.push_back({std::string(safety_check.allow),
+                        fmt::format("no sidecar serves version {}, so none can tell "
+                                    "whether its local config file has that version's {}",
+                                    from, safety_check.allow)});
     }
     return lost;
 }

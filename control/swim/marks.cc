@@ -50,7 +50,8 @@ EndpointMark Marks::successor(EndpointMark mark) const {
 
 bool Marks::take(const EndpointMark& mark, Instant now) {
     if (mark.kept_until <= now) return false;
-    if (std::any_of(marks_.begin(), marks_.end(), [&](const EndpointMark& known) { return has_seen(known, mark); }))
+    if (std::any_of(marks_.begin(), marks_.end(),
+                    [&](const EndpointMark& known) { return has_seen(known, mark); }))
         return false;
 
     std::erase_if(marks_, [&](const EndpointMark& known) { return has_seen(mark, known); });

@@ -76,10 +76,10 @@ bool Swim::mark(const std::string& endpoint, std::optional<Duration> avoid_for, 
     now_ = now;
     ++clock_;
     const EndpointMark made = marks_.successor({.endpoint = endpoint,
-                                        .by = self_.name,
-                                        .avoid = avoid_for.has_value(),
-                                        .versions = {{.author = self_.id.high, .count = clock_}},
-                                        .until = now + avoid_for.value_or(0s)});
+                                                .by = self_.name,
+                                                .avoid = avoid_for.has_value(),
+                                                .versions = {{.author = self_.id.high, .count = clock_}},
+                                                .until = now + avoid_for.value_or(0s)});
     if (!marks_.take(made, now)) return false;
     spread(made);
     return true;

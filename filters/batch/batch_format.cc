@@ -184,8 +184,8 @@ BatchAdmission::Decision BatchAdmission::decide(std::string_view body, std::stri
     if (!is_lines(shape_.format)) return decide_value(trim_json(body));
 
     auto [count, text, timestamp_missing] = shape_.format == BatchFormat::kInflux
-                                              ? joinable_points(body, timestamp)
-                                              : JoinablePoints{joinable_lines(body), std::string(body)};
+                                                ? joinable_points(body, timestamp)
+                                                : JoinablePoints{joinable_lines(body), std::string(body)};
     if (timestamp_missing) return {.fit = BatchFit::kBypass, .why_alone = BatchOutcome::kTimestamp};
     if (count == 0) return {.fit = BatchFit::kBypass};
     return {.fit = BatchFit::kMember, .item = {.text = std::move(text), .count = count}};

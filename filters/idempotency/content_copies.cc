@@ -20,7 +20,7 @@ std::string recipient_value(const Context& context, bool client_left) {
 }
 
 std::optional<std::string> end_user_on_any_path(const Context& context,
-                                              const config::IdempotencySettings& keys) {
+                                                const config::IdempotencySettings& keys) {
     for (const std::string& name : keys.cookies) {
         std::string pair = named_cookies(context, {&name, 1});
         if (!pair.empty()) return pair;
@@ -39,7 +39,7 @@ std::optional<std::string> end_user_on_any_path(const Context& context,
 }  // namespace
 
 std::optional<idempotency::Digest> end_user_digest(const Context& context,
-                                                 const config::IdempotencySettings& keys) {
+                                                   const config::IdempotencySettings& keys) {
     const std::optional<std::string> end_user = end_user_on_any_path(context, keys);
     if (!end_user) return std::nullopt;
     // Never change this name: it is hashed into the stored ID of each user.

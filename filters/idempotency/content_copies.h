@@ -29,7 +29,7 @@ namespace outrider::filters {
 // cookie that is present counts, or else the personal values of the scope. If two people thereby share an id,
 // a duplicate may be executed, but their keys still differ.
 std::optional<idempotency::Digest> end_user_digest(const Context& context,
-                                                 const config::IdempotencySettings& keys);
+                                                   const config::IdempotencySettings& keys);
 
 // Returns whether the response `head` sets one of the cookies in `names` to another value than
 // the request has.

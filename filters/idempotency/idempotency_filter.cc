@@ -160,7 +160,7 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
     void* place = context.arena->take(room);
     context.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room))
         IdempotencyKey(settings.webhook() || end_user ? delivery_key_of(context, settings, key)
-                                                    : key_of(context, settings, key));
+                                                      : key_of(context, settings, key));
     context.key->from_content = end_user.has_value();
     if (end_user) context.key->end_user = *end_user;
     return Continue{};

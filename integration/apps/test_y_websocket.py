@@ -43,7 +43,8 @@ class Member(Sidecar):
         self.body = configuration("y-websocket", {
             "[node]": f'[node]\nname = "{self.host_name}"',
             "0.0.0.0:8080": f"127.0.0.1:{self.port}", "127.0.0.1:1234": f"127.0.0.1:{self.server.port}",
-            **{f"core-{i}:2379": f"127.0.0.1:{node.port}" for i, node in enumerate(self.control_plane.nodes)}})
+            **{f"core-{i}:2379": f"127.0.0.1:{node.port}"
+               for i, node in enumerate(self.control_plane.nodes)}})
         return super().text()
 
 

@@ -145,8 +145,8 @@ def test_a_watch_sees_every_change_once_and_in_order(control_plane):
         assert [raw(event["kv"]["value"]) for event in events] == [b"%d" % i for i in range(30)]
         stream.close()
     with control_plane.nodes[1].stream("/watch",
-                                {"create_request": {"key": text("w/"), "range_end": text("w0"),
-                                                    "start_revision": str(min(created) + 1)}}) as again:
+                                       {"create_request": {"key": text("w/"), "range_end": text("w0"),
+                                                           "start_revision": str(min(created) + 1)}}) as again:
         again.next()
         assert [raw(event["kv"]["value"]) for event in again.events(30)] == [b"%d" % i for i in range(30)]
 
@@ -494,7 +494,8 @@ def test_a_foreign_data_directory_is_refused():
 
         def copy(**settings):
             return refusal(ControlNode(settings.pop("name", "core-0"), free_port(), free_port(),
-                                       settings.pop("peers", control_plane.peers), data=str(copied_data(first)),
+                                       settings.pop("peers", control_plane.peers),
+                                       data=str(copied_data(first)),
                                        **settings))
 
         assert "holds the data of node core-0" in copy(name="core-1")
@@ -506,7 +507,8 @@ def test_a_foreign_data_directory_is_refused():
         content = bytearray(segment.read_bytes())
         content[120] ^= 0xff
         segment.write_bytes(content)
-        observed = refusal(ControlNode("core-0", free_port(), free_port(), control_plane.peers, data=str(damaged)))
+        observed = refusal(ControlNode("core-0", free_port(), free_port(), control_plane.peers,
+                                       data=str(damaged)))
         assert segment.name in observed and "offset" in observed
 
         for node in control_plane.nodes:

@@ -66,7 +66,8 @@ def test_hashes_backups_and_writes_beside_a_large_compaction(control_plane, tmp_
     leader.call("/kv/compaction", {"revision": str(last)})
     file = tmp_path / "beside.snap"
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        hashes = [pool.submit(node.call, "/maintenance/hash") for node in control_plane.nodes for _ in range(3)]
+        hashes = [pool.submit(node.call, "/maintenance/hash") for node in control_plane.nodes
+                  for _ in range(3)]
         saved = pool.submit(run, "ctl", "--endpoints", f"127.0.0.1:{leader.port}", "--json", "snapshot",
                             "save", file)
         for i in range(50):

@@ -173,7 +173,8 @@ def test_a_dead_node_is_replaced_while_clients_write(control_plane):
         wait_until(lambda: "core-9" in members(through) and not members(through)["core-9"].get("isLearner"),
                    DEADLINE, "it to vote")
         writer.wait_for_more()
-        another = next(other for other in control_plane.nodes if other is not node and other is not control_plane.leader())
+        another = next(other for other in control_plane.nodes if other is not node
+                       and other is not control_plane.leader())
         another.kill()  # the majority now depends on the new node
         control_plane.leader()
         writer.wait_for_more()
@@ -332,7 +333,8 @@ def test_a_backup_becomes_a_new_cluster(control_plane, tmp_path):
             assert node.range("b/", range_end=text("b0")) == expected
             assert node.range("too late") == {}
             assert int(node.call("/lease/timetolive", {"ID": lease})["TTL"]) > 900
-        old, new = (cluster.nodes[0].status()["header"]["cluster_id"] for cluster in (control_plane, restored))
+        old, new = (cluster.nodes[0].status()["header"]["cluster_id"]
+                    for cluster in (control_plane, restored))
         assert old != new
         response = restored.nodes[1].put("b/new", "y")
         assert int(response["header"]["revision"]) == RESTORED + 1
@@ -408,7 +410,8 @@ def test_joining_waits_until_the_member_is_added(control_plane):
     wait_until(node.ready, DEADLINE, "it to serve")
     control_plane.nodes.append(node)
     caught_up(node, control_plane.leader(among=control_plane.nodes[:3]))
-    wait_until(lambda: not members(control_plane.nodes[0]).get("core-9", {"isLearner": True}).get("isLearner"),
+    wait_until(lambda: not members(control_plane.nodes[0]).get("core-9",
+                                                               {"isLearner": True}).get("isLearner"),
                DEADLINE, "it to vote")
 
 

@@ -66,7 +66,7 @@ def test_a_dead_voter_delays_neither_a_new_cluster_nor_a_learner_nor_a_restart(c
     await_ready(first.start(), second.start())
     port = free_port()
     control_plane.leader([first, second]).call("/cluster/member/add",
-                                        {"peerURLs": [f"http://127.0.0.1:{port}"], "isLearner": True})
+                                               {"peerURLs": [f"http://127.0.0.1:{port}"], "isLearner": True})
     learner = ControlNode("core-3", free_port(), port, {**control_plane.peers, "core-3": f"127.0.0.1:{port}"},
                           join=True)
     control_plane.nodes.append(learner)

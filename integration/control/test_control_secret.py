@@ -129,7 +129,8 @@ def test_trailing_newline_in_a_secret_is_ignored(tmp_path, of_node, of_others):
     control_plane = ControlPlane(2, secret=secret)
     first = control_plane.nodes[0]
     first.settings["secret"] = CONTROL_SECRET + of_node
-    with running(control_plane), app() as upstream, member(first, upstream, secret, "shop", leads=False) as sidecar:
+    with running(control_plane), app() as upstream, member(first, upstream, secret, "shop",
+                                                           leads=False) as sidecar:
         wait_until(lambda: sidecar.json("/rollout")["registered"], DEADLINE, "the registration")
         assert ctl([first], secret, "status").returncode == 0
         assert ctl([first], None, "--secret-file", tmp_path / "secret", "status").returncode == 0
@@ -169,7 +170,8 @@ def test_a_peer_needs_the_secret(joins):
         "core-2", free_port(), port, {**control_plane.peers, "core-2": f"127.0.0.1:{port}"}, join=True)
     with running(control_plane):
         if joins:
-            assert ctl(control_plane.nodes, CONTROL_SECRET, "member", "add", f"127.0.0.1:{port}").returncode == 0
+            assert ctl(control_plane.nodes, CONTROL_SECRET, "member", "add",
+                       f"127.0.0.1:{port}").returncode == 0
         control_plane.nodes.append(third)
         third.ready = lambda: True  # a joining node does not listen yet
         third.settings.pop("secret", None)
@@ -265,11 +267,13 @@ def test_attacker_at_a_peer_address_cannot_stop_a_node(target, kind):
     control_plane = ControlPlane(2, secret=CONTROL_SECRET)
     with Forger(control_plane.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as untrusted:
         # Give the first node a dead address, so that only the first node can open a connection.
-        control_plane.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{untrusted.port}"})
+        control_plane.peers.update({"core-0": f"127.0.0.1:{free_port()}",
+                                    "core-1": f"127.0.0.1:{untrusted.port}"})
         try:
             for one in control_plane.nodes:
                 one.start()
-            wait_until(lambda: untrusted.forged >= 4 or len(control_plane.alive()) < 2, DEADLINE, "forged frames")
+            wait_until(lambda: untrusted.forged >= 4 or len(control_plane.alive()) < 2, DEADLINE,
+                       "forged frames")
             assert control_plane.alive() == control_plane.nodes
         finally:
             control_plane.stop()

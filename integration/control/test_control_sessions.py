@@ -115,7 +115,8 @@ def test_out_of_sequence_session_commands_are_refused(control_plane):
     assert refused(control_plane.nodes[1].call, "/kv/put", body, session=(session, 6)) == STALE
     assert refused(control_plane.nodes[1].call, "/kv/deleterange", body, session=(session, 7)) == (
         412, "the session's command with this sequence was another call: this one took no effect now", 9)
-    assert refused(control_plane.nodes[1].call, "/kv/put", body, session=(str(int(session) ^ 1 << 40), 8)) == UNKNOWN
+    assert refused(control_plane.nodes[1].call, "/kv/put", body,
+                   session=(str(int(session) ^ 1 << 40), 8)) == UNKNOWN
     assert version(control_plane.nodes[2], "order") == 1
 
 
@@ -184,7 +185,8 @@ def test_retry_of_the_write_that_filled_the_store_reports_success(control_plane)
     def put():
         """The rejected write did not use up its sequence number, so this put reuses it."""
         try:
-            return control_plane.nodes[0].call("/kv/put", {"key": text("full/after")}, session=(session, last + 1))
+            return control_plane.nodes[0].call("/kv/put", {"key": text("full/after")},
+                                               session=(session, last + 1))
         except Refused as refusal:
             assert refusal.status == 429
             return None
@@ -289,6 +291,6 @@ def test_ctl_reports_each_write_as_done_while_leaders_are_killed():
         for writer, count in enumerate(writers):
             assert version(control_plane.leader(), f"ctl/{writer}") == count.result()
         assert control_plane.leader().metric("outrider_control_sessions") <= 8, \
-               "they are closed, but for those whose leader died"
+        "they are closed, but for those whose leader died"
     finally:
         control_plane.stop()

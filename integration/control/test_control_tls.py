@@ -117,8 +117,9 @@ def test_a_sidecar_writes_only_its_services_keys():
                           + cluster("app", upstream.port, health={"timeout": "2s"}))
 
     services = {"shop": [WEB.name, LEDGER.name], "shop0": [bank.name]}
-    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as control_plane, \
-         app() as upstream:
+    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name],
+                              services=services)) as control_plane, \
+    app() as upstream:
         one = control_plane.nodes[0]
         with sidecar_of("shop") as honest, sidecar_of("shop0") as impostor:
             wait_until(lambda: honest.admin("/leader/shop").status == 200
@@ -137,7 +138,8 @@ def test_a_sidecar_writes_only_its_services_keys():
         for directory in ("outrider/registry", "outrider/reports", "outrider/seen", "outrider/leadership"):
             for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
                 assert refused(one.put, f"{directory}/{key}", "x") == DENIED, key
-            for first, end in [("/shop/", directory + "/shop1"), ("/shop/", "\0"), ("", directory + "/shop0")]:
+            for first, end in [("/shop/", directory + "/shop1"), ("/shop/", "\0"),
+                               ("", directory + "/shop0")]:
                 assert refused(one.call, "/kv/deleterange",
                                {"key": text(directory + first), "range_end": text(end)}) == DENIED
             assert refused(one.put, f"{directory}/shop/b", "x", lease=lease) == DENIED
@@ -145,7 +147,8 @@ def test_a_sidecar_writes_only_its_services_keys():
                            {"name": text(f"{directory}/shop"), "lease": lease})[1] == DENIED[1]
             one.put(f"{directory}/shop/b", "x")
             assert one.call("/kv/deleterange",
-                            {"key": text(f"{directory}/shop/"), "range_end": text(f"{directory}/shop0")})["deleted"]
+                            {"key": text(f"{directory}/shop/"),
+                             "range_end": text(f"{directory}/shop0")})["deleted"]
         assert refused(one.call, "/lease/revoke",
                        {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
         one.caller = bank
@@ -161,7 +164,7 @@ def test_a_service_fills_only_its_share_and_a_group_elects_in_a_full_store():
 
     services = {"shop": [WEB.name], "ledger": [LEDGER.name], **{f"s{i}": [f"{DOMAIN}/s"] for i in range(14)}}
     with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services,
-                        max_store="1MiB")) as control_plane, app() as upstream:
+                              max_store="1MiB")) as control_plane, app() as upstream:
         one = control_plane.nodes[0]
         one.caller = WEB
         assert fill(lambda i: one.put(f"outrider/seen/shop/{i}", "x" * 8000), "a share") == 4
@@ -178,7 +181,8 @@ def test_a_service_fills_only_its_share_and_a_group_elects_in_a_full_store():
 
 
 def test_an_operators_session_survives_a_snapshot():
-    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name], snapshot_entries=100)) as control_plane:
+    with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name],
+                              snapshot_entries=100)) as control_plane:
         one = control_plane.nodes[0]
         session = (one.call("/session/open")["session"], 1)
         first = one.call("/kv/put", {"key": text("a")}, session=session)
@@ -268,7 +272,8 @@ def test_two_rolling_restarts_move_the_control_plane_to_tls():
         port = free_port()
         assert ctl(control_plane.leader(), "member", "add", f"https://127.0.0.1:{port}").returncode == 0
         control_plane.nodes.append(TlsNode("core-3", free_port(), port,
-                                    {**control_plane.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
+                                           {**control_plane.peers, "core-3": f"127.0.0.1:{port}"}, join=True,
+                                           tls="mutual"))
         control_plane.nodes[3].start()
         wait_until(lambda: whole(control_plane), 30, "the new member")
 
@@ -299,7 +304,8 @@ def test_a_service_cannot_be_a_peer():
                                  (CORE, "off", ["the client sent plain text"])]:
             impostor.own, impostor.settings["tls"] = own, mode
             impostor.start()
-            wait_until(lambda: all(word in control_plane.nodes[0].log(None) for word in words), 30, "refusals")
+            wait_until(lambda: all(word in control_plane.nodes[0].log(None) for word in words), 30,
+                       "refusals")
             assert [one.metric("outrider_control_peers_connected")
                     for one in (control_plane.nodes[0], impostor)] == [1, 0]
             impostor.kill()

@@ -145,7 +145,8 @@ def test_one_connection_carries_more_watch_streams_than_a_proxy_allows(cluster):
 
 
 def test_watches_and_calls_above_their_bounds_are_refused():
-    too_many, control_plane = "etcdserver: too many requests", ControlPlane(1, max_watchers=20, max_connections=16)
+    too_many, control_plane = "etcdserver: too many requests", ControlPlane(1, max_watchers=20,
+                                                                            max_connections=16)
     try:
         node = control_plane.start().nodes[0]
         with channel(node) as one, channel(node, ("grpc.use_local_subchannel_pool", 1)) as other:

@@ -30,7 +30,8 @@ def until(service, condition, what):
 
 
 def report_writes(service, name):
-    return int(service.control_plane.ok("/v3/kv/range", key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
+    return int(service.control_plane.ok("/v3/kv/range",
+                                        key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
 
 
 @pytest.mark.slow
@@ -130,13 +131,14 @@ def test_hostile_text_is_escaped_for_the_terminal(service):
         "registry/ledger/": {"address": text, "ready": True}, "seen/ledger/gone": {"address": text},
         "reports/ledger/": {"outrider": text, "why": [text], "leads": [text], "alerts": [alert] * 50}}
     for name, value in values.items():
-        service.control_plane.ok("/v3/kv/put", {"key": b64(f"outrider/{name}".encode() + b"\xff" + text.encode()),
-                                         "value": b64(json.dumps(value))})
+        service.control_plane.ok("/v3/kv/put",
+                                 {"key": b64(f"outrider/{name}".encode() + b"\xff" + text.encode()),
+                                  "value": b64(json.dumps(value))})
     service.control_plane.put("outrider/registry/ledger/broken", "[" * 100_000)
     service.control_plane.put("outrider/rollouts/ledger/next",
-                       json.dumps({"version": 1, "by": text, "canaries": [text]}))
+                              json.dumps({"version": 1, "by": text, "canaries": [text]}))
     service.control_plane.put("outrider/versions/ledger/1",
-                       json.dumps({"by": text, "at": text, "result": text, "text": HOSTILE}))
+                              json.dumps({"by": text, "at": text, "result": text, "text": HOSTILE}))
     for words in ["fleet"], *(["rollout", *more, "--service", "ledger"]
                               for more in (["status"], ["history"], ["history", "1"])):
         for output in shown(service, *words), shown(service, *words, "--json"):
@@ -149,7 +151,8 @@ def test_hostile_text_is_escaped_for_the_terminal(service):
 def test_a_dead_voter_is_named():
     with KINDS["outrider"](3) as control_plane:
         control_plane.kill(0)
-        wait_until(lambda: "voting control-plane node m0 is down" in ctl(control_plane, "fleet").stdout, DEADLINE,
+        wait_until(lambda: "voting control-plane node m0 is down" in ctl(control_plane, "fleet").stdout,
+                   DEADLINE,
                    "the voter", 0.5)
 
 
@@ -162,4 +165,5 @@ def test_an_empty_fleet_and_wrong_usage():
         assert ctl(control_plane, "fleet", "a/b").returncode == 2
         control_plane.put("mine/registry/ledger/a", "{}")
         assert "has not reported its status" in ctl(control_plane, "fleet", "--prefix", "mine/").stdout
-        assert ctl(control_plane, "fleet", "--timeout", "1s", endpoints=f"127.0.0.1:{free_port()}").returncode == 1
+        assert ctl(control_plane, "fleet", "--timeout", "1s",
+                   endpoints=f"127.0.0.1:{free_port()}").returncode == 1

@@ -24,12 +24,14 @@ def test_3000_sidecars_are_shown_in_a_second(kind, alerts, capsys):
     with Service(KINDS[kind](1)) as service:
         service.start(size=1)
         wait_until(lambda: service.keys("seen"), DEADLINE, "its key", POLL_INTERVAL)
-        values = {directory: service.keys(directory)["ledger-0"] for directory in ("registry", "reports", "seen")}
+        values = {directory: service.keys(directory)["ledger-0"]
+                  for directory in ("registry", "reports", "seen")}
         values["reports"]["alerts"] = [{"id": f"failures {number}", "failing": True, "what": ALERT}
                                        for number in range(alerts)]
         for first in range(0, SIDECARS, 40):
             service.control_plane.ok("/v3/kv/txn", {"success": [
-                {"request_put": put(f"outrider/{directory}/shop-{number % 30}/pod-{number}", json.dumps(value))}
+                {"request_put": put(f"outrider/{directory}/shop-{number % 30}/pod-{number}",
+                                    json.dumps(value))}
                 for number in range(first, first + 40) for directory, value in values.items()]})
         for words in [], ["--json"]:
             times = []

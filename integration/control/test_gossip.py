@@ -246,7 +246,8 @@ def test_a_check_result_counts_only_for_the_same_check(start):
 def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_path):
     with KINDS["outrider"](size=1) as control_plane, running() as start:
         def member(name, join=()):
-            one = Member(name, join, more=toml_table("[control]", {"endpoints": control_plane.endpoints.split(",")}))
+            one = Member(name, join,
+                         more=toml_table("[control]", {"endpoints": control_plane.endpoints.split(",")}))
             one.node["state"] = str(one.directory / "state")
             return start(one)
 
@@ -256,7 +257,8 @@ def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_pat
                         + " " * 280_000)
         wait_until(lambda: run("ctl", "--endpoints", control_plane.endpoints, "kv", "get",
                                "outrider/registry/ledger/a").stdout.count("process"))
-        done = run("ctl", "--endpoints", control_plane.endpoints, "rollout", "apply", file, "--service", "ledger",
+        done = run("ctl", "--endpoints", control_plane.endpoints, "rollout", "apply", file, "--service",
+                   "ledger",
                    "--now")
         assert done.returncode == 0, done.stdout + done.stderr
 

@@ -55,7 +55,8 @@ class Fleet:
 
     def register(self, prefix, port):
         self.control_plane.put(f"{prefix}registry/ledger/at-{port}",
-                        json.dumps({"process": str(port), "address": f"127.0.0.1:{port}", "ready": True}))
+                               json.dumps({"process": str(port), "address": f"127.0.0.1:{port}",
+                                           "ready": True}))
 
     @contextlib.contextmanager
     def shop(self, *ports, routed=None, more="", itself=False, **keys):
@@ -67,7 +68,8 @@ class Fleet:
             self.register(prefix, port)
         keys = {"balance": "round-robin", "limits": {"hold": "0s"}, **keys}
         with Sidecar(toml_table("[node]", {"service": "shop"}) + tls_section(WEB.directory) + more
-                     + toml_table("[control]", {"endpoints": [self.control_plane.endpoints], "prefix": prefix})
+                     + toml_table("[control]",
+                                  {"endpoints": [self.control_plane.endpoints], "prefix": prefix})
                      + route(**{"cluster": "ledger", **(routed or {})})
                      + cluster("ledger", discover="registry:ledger", **keys)) as shop:
             if itself:

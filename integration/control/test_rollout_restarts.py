@@ -142,7 +142,8 @@ def test_after_the_last_step_of_a_restore_a_new_sidecar_gets_the_present_version
     (command,) = Section("control-plane-backup", "After a restore").commands
     file = service.directory / "sidecar.toml"
     file.write_text(says("present"))
-    done = run(*command.replace(file.name, str(file)).split()[1:], "--endpoints", service.control_plane.endpoints)
+    done = run(*command.replace(file.name, str(file)).split()[1:], "--endpoints",
+               service.control_plane.endpoints)
     assert done.returncode == 0, done.stdout + done.stderr
     assert service.new("fresh").start().word() == "present"
 

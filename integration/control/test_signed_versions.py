@@ -190,7 +190,8 @@ def attack(service, key):
     signed with another key."""
     before = service.words()
     untrusted = SigningKey(service.directory / "stranger")
-    for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99), (untrusted, "outrider/", 99)):
+    for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99),
+                                   (untrusted, "outrider/", 99)):
         with Service(KINDS["outrider"](1), network=service.network) as other:
             # The attacker needs a name and a machine of its own.
             other.all_sidecars += service.all_sidecars

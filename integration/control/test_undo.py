@@ -49,7 +49,8 @@ def test_rollback_cannot_be_blocked(service):
     lease = service.control_plane.ok("/v3/lease/grant", {"TTL": 600})["ID"]
     service.control_plane.put("outrider/registry/ledger/liar", "{}", lease=lease)
     service.control_plane.put("outrider/reports/ledger/liar",
-                       json.dumps({"serves": 2**53 - 1, "checked": 2**53 - 2, "why": ["no"]}), lease=lease)
+                              json.dumps({"serves": 2**53 - 1, "checked": 2**53 - 2, "why": ["no"]}),
+                              lease=lease)
     service.control_plane.put(f"outrider/registry/ledger/{alive.member}", '{"process":"false"}')
     service.control_plane.put("outrider/rollouts/ledger/next", "[garbage")
     service.registered()
@@ -65,7 +66,7 @@ def test_wrong_version_number_in_sidecars_does_not_block_rollouts(service):
     huge = 2**53 - 1
     service.control_plane.put(f"outrider/versions/ledger/{huge}", json.dumps(service.keys("versions")["1"]))
     service.control_plane.put("outrider/rollouts/ledger/current",
-                       json.dumps({**service.keys("rollouts")["current"], "version": huge}))
+                              json.dumps({**service.keys("rollouts")["current"], "version": huge}))
     settled(service)
     service.apply(says("two")).ends(0, "1 sidecar serves version 2")
     service.all_say("two")

@@ -327,7 +327,8 @@ def test_the_window_ends_before_the_attempt_would(subject):
 def test_the_window_counts_from_the_response(subject):
     gate = Gate(ORDERS)
     with endpoints(gate) as (app,):
-        sidecar, alice = subject.serve(app.port, cluster_keys={"read_timeout": "1h"}, timeout="1h"), end_user()
+        sidecar, alice = subject.serve(app.port, cluster_keys={"read_timeout": "1h"},
+                                       timeout="1h"), end_user()
         with posted(sidecar, fields=alice) as client:
             wait_until(lambda: gate.waiting == 1)
             subject.store.pass_time(2 * WINDOW)

@@ -328,7 +328,8 @@ def test_stored_response_cannot_make_the_mark_fail(postgres, serve, code, size, 
 def test_an_early_mark_stores_no_response(postgres):
     with contextlib.closing(postgres.connect("sidecar")) as connection:
         key = Key(connection, "fence")
-        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).exactly_once, RECEIPT, user="app")
+        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).exactly_once, RECEIPT,
+                     user="app")
         assert (key.view().state, key.view().replayable) == ("unknown", False)
 
 
@@ -411,7 +412,8 @@ def test_a_changed_retry_is_recognized_in_another_spelling_of_its_path(postgres,
 def test_callers_may_share_a_uuid_with_a_suffix_or_in_another_scope(postgres, serve):
     key, statuses = str(uuid.uuid4()), []
     with ScriptedUpstream(books(postgres, status(201))) as upstream:
-        sidecar = serve(upstream.port, idempotency={**EXACTLY_ONCE, "scope": ["credentials", "header:X-Shop"]})
+        sidecar = serve(upstream.port,
+                        idempotency={**EXACTLY_ONCE, "scope": ["credentials", "header:X-Shop"]})
         for number, (suffix, shop) in enumerate([("", "a"), ("-1", "a"), ("-1", "a"), ("", "b"), ("", "b")]):
             request = changed_request(number)
             request["fields"].append(("X-Shop", shop))

@@ -275,6 +275,7 @@ def test_spring_applies_the_schema_and_marks(tmp_path):
     with Postgres() as server, contextlib.closing(server.connect("sidecar")) as connection:
         key = Key(connection, "fence")
         url = f"jdbc:postgresql://127.0.0.1:{server.port}/shop?user=postgres"
-        subprocess.run(["java", "-cp", ":".join(JARS), tmp_path / "Shop.java", url, key.claim(lease=0).exactly_once,
+        subprocess.run(["java", "-cp", ":".join(JARS), tmp_path / "Shop.java", url,
+                        key.claim(lease=0).exactly_once,
                         SCHEMA], check=True)
         assert key.claim().body == b"paid"

@@ -248,7 +248,8 @@ def test_a_window_can_count_from_the_response(sidecar, later):
 
 
 def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owner):
-    free, taken, held, is_exactly_once = keys = [Key(sidecar), Key(sidecar), Key(sidecar), Key(sidecar, "fence")]
+    free, taken, held, is_exactly_once = keys = [Key(sidecar), Key(sidecar), Key(sidecar),
+                                                 Key(sidecar, "fence")]
     claims = [key.claim() for key in keys]
     query(owner, "DELETE FROM outrider.keys")
     taken.claim()
@@ -496,7 +497,8 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
     for message, values in {
         "OR002 outrider.mark: the request has no Outrider-Claim field": [None, ""],
         "OR002 outrider.mark: the argument is not an Outrider-Claim":
-            ["undefined", claim.exactly_once[:64], claim.exactly_once + "\n", f"{claim.exactly_once}, {claim.exactly_once}"],
+            ["undefined", claim.exactly_once[:64], claim.exactly_once + "\n",
+             f"{claim.exactly_once}, {claim.exactly_once}"],
         "OR001 outrider.mark: this claim was revoked, or was never issued":
             [claim.exactly_once[:64] + other.exactly_once[64:], unfenced.id.hex() + claim.exactly_once[64:]],
     }.items():

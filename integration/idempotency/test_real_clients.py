@@ -58,7 +58,8 @@ def call(client, port, key):
 @pytest.mark.parametrize("kind, on_unknown", [("postgres", "exactly-once"), ("postgres", "reexecute"),
                                               ("redis", "reexecute")])
 def test_one_call_ends_with_its_response_although_its_sidecar_is_killed(client, kind, on_unknown):
-    is_exactly_once, keys, hanging, ended = on_unknown == "exactly-once", ["booked", "unbooked"], [], threading.Event()
+    is_exactly_once, keys, hanging, ended = on_unknown == "exactly-once", ["booked",
+                                                                           "unbooked"], [], threading.Event()
 
     def book(request):
         key = request.one("idempotency-key").decode()

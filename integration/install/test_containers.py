@@ -82,7 +82,8 @@ def host():
         host.attempt("podman logs --names $(podman ps --all --quiet)")
         host.run("podman rm --all --force --time 0")
         # Each container's monitor starts one more podman, which writes into the directory.
-        wait_until(lambda: subprocess.run(["pgrep", "-f", directory], capture_output=True).returncode != 0, 60,
+        wait_until(lambda: subprocess.run(["pgrep", "-f", directory], capture_output=True).returncode != 0,
+                   60,
                    "the end of podman's clean-up", interval=0.2)
 
 

@@ -15,7 +15,7 @@ import yaml
 from harness.idempotency.postgres import Postgres
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT, Cluster
 from harness.kubernetes.guide import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
-                                       blocks, commands)
+                                      blocks, commands)
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]

@@ -263,7 +263,8 @@ def test_the_pause_joins_other_hooks_and_replaces_none(restricted):
 
 def shell(script, directory, **variables):
     environment = {**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{PATH}", **variables}
-    return subprocess.run(["sh", "-ec", script], cwd=directory, env=environment, capture_output=True, text=True,
+    return subprocess.run(["sh", "-ec", script], cwd=directory, env=environment, capture_output=True,
+                          text=True,
                           timeout=TIMEOUT)
 
 

@@ -17,7 +17,8 @@ STREAMING_LIST = "?watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resou
 def api_server():
     control_plane = ControlPlane().start()
     try:
-        with ApiServer(store=",".join(f"http://127.0.0.1:{node.port}" for node in control_plane.nodes)) as server:
+        with ApiServer(store=",".join(f"http://127.0.0.1:{node.port}"
+                                      for node in control_plane.nodes)) as server:
             yield server
     finally:
         control_plane.stop()

@@ -92,11 +92,13 @@ class Operator:
         self.cluster.patch(self.control_plane.path("statefulsets", "outrider-control"),
                            {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None},
                                      "template": {"spec": {"nodeSelector": {"machine": "none"}}}}})
-        containers = [pod["status"]["containerStatuses"][0]["containerID"] for pod in self.control_plane.pods()]
+        containers = [pod["status"]["containerStatuses"][0]["containerID"]
+                      for pod in self.control_plane.pods()]
         self.run(*(f"ctr -n k8s.io tasks kill -s KILL {one.rpartition('/')[2]}" for one in containers),
                  "kubectl delete pods --all -n outrider --wait=false")
         # kubectl's own wait can hang on a replacement with the same name (Kubernetes issue 135562).
-        wait_until(lambda: [pod["status"]["phase"] for pod in self.control_plane.pods()] == ["Pending"] * 3, TIMEOUT,
+        wait_until(lambda: [pod["status"]["phase"] for pod in self.control_plane.pods()] == ["Pending"] * 3,
+                   TIMEOUT,
                    "three replacements", 1)
 
     def replace_pod(self, name):

@@ -87,7 +87,8 @@ def test_a_wall_clock_that_is_hours_ahead_ends_no_session(control_plane):
     put = {"key": text("once"), "value": text("x")}
     first = one.call("/kv/put", put, session=(session, 1))
     for number, (nodes,
-                 seconds) in enumerate([([other], 2 * 3600), ([control_plane.leader()], DAY), (control_plane.nodes, -DAY)]):
+                 seconds) in enumerate([([other], 2 * 3600), ([control_plane.leader()], DAY),
+                                        (control_plane.nodes, -DAY)]):
         jump(nodes, seconds)
         for node in control_plane.nodes:
             node.put(f"passed on/{number}", "x")

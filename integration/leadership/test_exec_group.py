@@ -26,7 +26,8 @@ def write_note(member, note):
 
 @on_backends(MEMBERS, OUTRIDER)
 def test_orderly_changes_lose_no_request_and_no_note(control_plane):
-    with ColdGroup(notes, control_plane=control_plane) as group, concurrent.futures.ThreadPoolExecutor() as clients:
+    with ColdGroup(notes,
+                   control_plane=control_plane) as group, concurrent.futures.ThreadPoolExecutor() as clients:
         first = group.leader()
         other = next(member for member in group.members if member is not first)
         slow = clients.submit(write_note, other, b"slow")
@@ -50,7 +51,8 @@ def test_orderly_changes_lose_no_request_and_no_note(control_plane):
 
 @on_backends(MEMBERS, OUTRIDER)
 def test_crashes_and_freezes_never_leave_two_programs(control_plane):
-    with ColdGroup(stubborn, health=None, control_plane=control_plane, options=["--stop-timeout", "300ms"]) as group:
+    with ColdGroup(stubborn, health=None, control_plane=control_plane,
+                   options=["--stop-timeout", "300ms"]) as group:
         def replace(fault, repair):
             leader = group.leader()
             started = len(group.numbers("tokens"))

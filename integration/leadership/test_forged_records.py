@@ -48,8 +48,9 @@ def test_a_forged_leader_gets_no_request_and_blocks_leadership(group):
     name = f"{group.keys}leadership/ledger/leader"
     settle(group)
     with app() as neighbour:
-        group.control_plane.put(name, json.dumps({"node": "ledger-9", "address": f"127.0.0.1:{neighbour.port}",
-                                           "token": str(2 ** 50)}))
+        group.control_plane.put(name,
+                                json.dumps({"node": "ledger-9", "address": f"127.0.0.1:{neighbour.port}",
+                                            "token": str(2 ** 50)}))
         assert_blocks_until_deleted(group, name)
         assert not neighbour.heads
     assert group.written[-1][0] < 2 ** 50

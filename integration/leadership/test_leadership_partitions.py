@@ -21,7 +21,8 @@ PARTITIONS = 16
 def test_partitions_spread_over_the_members_and_requests_find_them(control_plane):
     # The lease is long, so that none expires before the kill, even if a busy control plane takes a second to
     # process all renewals.
-    with Group(control_plane=control_plane, lease=5, partitions=PARTITIONS, partition_by="header:X-Account") as group:
+    with Group(control_plane=control_plane, lease=5, partitions=PARTITIONS,
+               partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         seen = collections.defaultdict(set)
         for number in range(40):
@@ -66,7 +67,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(control_plane
 
 @on_backends(ETCD, OUTRIDER)
 def test_requests_outlast_the_slow_handover_of_a_partition(control_plane):
-    with BusyGroup(control_plane=control_plane, hold="2s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
+    with BusyGroup(control_plane=control_plane, hold="2s", partitions=PARTITIONS,
+                   partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         with begin(group.sidecars[0], "/gated", body=b"slow") as slow:
             old = wait_until(lambda: next((one for one in group.sidecars if one.ledger.has("/gated")), None))

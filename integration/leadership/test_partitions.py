@@ -84,7 +84,8 @@ def test_a_leader_that_one_follower_does_not_hear_goes_on(control_plane, both):
     for i in range(20):
         assert try_put(other, "Zm9ydGg=", "eA==", timeout=30), i
     control_plane.relay.heal()
-    wait_until(lambda: all(node.metric("outrider_control_has_leader") == 1 for node in control_plane.nodes), 30,
+    wait_until(lambda: all(node.metric("outrider_control_has_leader") == 1 for node in control_plane.nodes),
+               30,
                "all to follow one")
     cut_off.put("forth", "y")
     assert other.range("forth") == {"forth": "y"}

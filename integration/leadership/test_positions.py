@@ -60,7 +60,8 @@ def test_planned_handover_needs_a_member_with_the_last_write(group):
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM], ids=["crash", "drain"])
 def test_the_most_advanced_member_follows_a_leader_that_is_gone(control_plane, how):
-    with replicated(control_plane=control_plane, max_staleness="20s" if how == signal.SIGKILL else "2s") as group:
+    with replicated(control_plane=control_plane, max_staleness="20s"
+                    if how == signal.SIGKILL else "2s") as group:
         leader, worse, better = settle(group)
         write_without(leader, worse)
         write_without(leader, better)

@@ -30,7 +30,8 @@ class Lazy(Ledger):
 
 @pytest.fixture
 def group(control_plane):
-    one = Group(control_plane=control_plane, kind=Lazy, lease=4, hold="10s", reads="followers", max_staleness="1s")
+    one = Group(control_plane=control_plane, kind=Lazy, lease=4, hold="10s", reads="followers",
+                max_staleness="1s")
     one.storage = types.SimpleNamespace(last=b"1.1")
     for sidecar in one.sidecars:
         sidecar.ledger.storage = one.storage

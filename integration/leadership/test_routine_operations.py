@@ -105,7 +105,8 @@ def group_of_one(control_plane, dns, address, **settings):
 
 @pytest.mark.parametrize("fault", ["silent", "failing"])
 def test_sidecar_reaches_every_node_while_the_name_server_is_broken(dns, fault):
-    with OutriderCluster(3) as control_plane, group_of_one(control_plane, dns, "127.0.0.1", hold="30s") as group:
+    with OutriderCluster(3) as control_plane, group_of_one(control_plane, dns, "127.0.0.1",
+                                                           hold="30s") as group:
         sidecar = group.leader()
         setattr(dns, fault, True)
         for index in range(3):

@@ -31,7 +31,8 @@ def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(control_plane,
 
 
 def test_a_failed_member_hands_over_its_partitions_unless_all_are_failed(control_plane):
-    with Group(control_plane=control_plane, partitions=6, partition_by="header:X-Account", hold="10s") as parted:
+    with Group(control_plane=control_plane, partitions=6, partition_by="header:X-Account",
+               hold="10s") as parted:
         first, second, third = parted.sidecars
         wait_until(lambda: shares(parted.sidecars) == [2, 2, 2], 20, "even shares")
         with Writers(parted, pause=0.02) as writers:

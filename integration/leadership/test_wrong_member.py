@@ -13,7 +13,8 @@ REFUSED = "with a wrong Outrider-Member"
 
 def member(service, secret, ledger, control_plane, prefix="outrider/"):
     return Sidecar(toml_table("[node]", {"name": f"{service}-0", "address": "127.0.0.1"})
-                   + toml_table("[control]", {"endpoints": control_plane.endpoints.split(","), "prefix": prefix})
+                   + toml_table("[control]",
+                                {"endpoints": control_plane.endpoints.split(","), "prefix": prefix})
                    + toml_table("[leadership.main]", {"backend": "control", "secret": secret, "hold": "1s"})
                    + route(cluster="app", leader_guard="main")
                    + cluster("app", ledger.port, health={"path": "/healthz"}))

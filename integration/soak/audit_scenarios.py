@@ -135,7 +135,8 @@ class World(contextlib.ExitStack):
     def start_replica(self, number):
         shop = self.run(self.make_shop())
         sidecar = Sidecar(self.sidecar_body(shop), workers=WORKERS,
-                          drain={"timeout": f"{DRAIN_SECONDS}s" if self.scenario.fault == "sigterm" else "30s"})
+                          drain={"timeout": f"{DRAIN_SECONDS}s"
+                                 if self.scenario.fault == "sigterm" else "30s"})
         if self.control_plane:
             sidecar.body += (
                 toml_table("[node]", {"name": f"shop-{number}", "state": str(sidecar.directory / "state")})
@@ -359,7 +360,8 @@ FAULTS = {fault.__name__: fault for fault in
 def valid_scenarios():
     policies = "reject", "reexecute", "exactly-once"
     values = ("log", "redis", "postgres"), policies, FEATURES, audited_shop.SERVERS
-    return [scenario for scenario in map(Scenario._make, itertools.product(*values, FAULTS)) if scenario.is_valid()]
+    return [scenario
+            for scenario in map(Scenario._make, itertools.product(*values, FAULTS)) if scenario.is_valid()]
 
 
 def pairs_of(scenario):
@@ -410,7 +412,8 @@ def play(scenario, kind=World):
 
 
 def play_in_child(scenario):
-    done = subprocess.run([sys.executable, "-m", "soak.audit_scenes", *scenario], capture_output=True, text=True)
+    done = subprocess.run([sys.executable, "-m", "soak.audit_scenes", *scenario], capture_output=True,
+                          text=True)
     print(f"FAILED {scenario}\n{done.stdout}{done.stderr}" if done.returncode else done.stdout, end="",
           flush=True)
     return done.returncode == 0

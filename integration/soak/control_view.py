@@ -50,7 +50,7 @@ from harness import clock
 from harness.clock import DEADLINE
 from harness.control.control_plane import Refused
 from harness.control.control_clients import (CALM, RANGE, Client, Compactor, History, Watcher, history_of,
-                                            order_of)
+                                             order_of)
 from harness.control.control_history import FIRST_REVISION, Call, violations
 from harness.control.control_leases import PREFIX, Holder, check_leases
 from harness.control.control_torture import FAULTS, RATE_ERROR, Killer, World

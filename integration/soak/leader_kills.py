@@ -33,7 +33,8 @@ def kill_once(control_plane):
     """Returns the seconds until the first and the second survivor acknowledged a write."""
     leader = control_plane.leader()
     others = control_plane.followers()
-    wait_until(lambda: all(node.metric("outrider_control_peers_connected") == 2 for node in control_plane.nodes), 30,
+    wait_until(lambda: all(node.metric("outrider_control_peers_connected") == 2
+                           for node in control_plane.nodes), 30,
                "all to be connected")
     durations = []
     leader.child.kill()

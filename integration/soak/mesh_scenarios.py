@@ -155,9 +155,9 @@ def two_processes_of_one_name_never_both_lead(network, start):
 
 
 SCENARIOS = {scenario.__name__: scenario
-          for scenario in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
-                        blocked_udp_is_reported_and_news_still_comes,
-                        two_processes_of_one_name_never_both_lead)}
+             for scenario in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
+                              blocked_udp_is_reported_and_news_still_comes,
+                              two_processes_of_one_name_never_both_lead)}
 
 
 def main():

@@ -81,10 +81,11 @@ def test_the_scenarios_cover_each_valid_pair():
 
 @pytest.mark.realtime
 @pytest.mark.needs("gunicorn", "node")
-@pytest.mark.parametrize("scenario", ["log reject plain sync kill_replica", "redis reject leader threads lock",
-                                   "log reject batch threads sigterm",
-                                   "postgres exactly-once http2 node sigterm",
-                                   "log reject plain threads kill_after_commit"])
+@pytest.mark.parametrize("scenario",
+                         ["log reject plain sync kill_replica", "redis reject leader threads lock",
+                          "log reject batch threads sigterm",
+                          "postgres exactly-once http2 node sigterm",
+                          "log reject plain threads kill_after_commit"])
 def test_a_scenario_passes_the_audit(scenario, report):
     summary, violations = play(Scenario(*scenario.split()))
     report.append(summary)

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 def run(rng, *arguments, seconds=5):
     """Returns the summary and the violations of a run of about `seconds`."""
     return control_view.check(control_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds",
-                                                str(seconds), *arguments]))
+                                                  str(seconds), *arguments]))
 
 
 # ---- the check itself --------------------------------------------------------------------------------------

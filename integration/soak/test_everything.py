@@ -65,7 +65,8 @@ class Node(TlsSidecar):
         self.fixed = (toml_table("[node]", {"name": member, "service": service,
                                             "address": "127.0.0.1", "state": str(self.directory / "state")})
                       + toml_table("[control]", {"endpoints": world.control_plane.endpoints.split(","),
-                                                 "rollout_keys": world.rollout_keys, "secret": CONTROL_SECRET})
+                                                 "rollout_keys": world.rollout_keys,
+                                                 "secret": CONTROL_SECRET})
                       + toml_table("[gossip]", {"listen": world.gossip[member],
                                                 "join": list(world.gossip.values()), "keys": [KEY]}))
 
@@ -201,8 +202,9 @@ class World(contextlib.ExitStack):
             socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler))
         threading.Thread(target=self.forwarder.serve_forever, args=[0.05], daemon=True).start()
         self.callback(self.forwarder.shutdown)
-        self.control_plane, self.store = (self.enter_context(KINDS["outrider"](size=1, secret=CONTROL_SECRET)),
-                                   self.enter_context(StoreKind("redis")))
+        self.control_plane, self.store = (self.enter_context(KINDS["outrider"](size=1,
+                                                                               secret=CONTROL_SECRET)),
+                                          self.enter_context(StoreKind("redis")))
         self.gossip = {name: f"127.0.0.1:{free_port()}" for name in (*NAMES, "web-0")}
         self.agreement = rng.choice([{"backend": "control"},
                                      {"members": {name: f"127.0.0.1:{free_port()}" for name in NAMES}}])

@@ -23,12 +23,12 @@ EXAMPLES = pathlib.Path(__file__).parents[2] / "examples"
 OPTIONS = {"retry", "rate_limit", "limits", "batch", "pipelining"}
 # Each scenario names a file, a listener, a method, a host and a path.
 SCENARIOS = [("resilient", "inbound", "GET", "shop", "/accounts/1"),
-          ("resilient", "inbound", "POST", "shop", "/transfers"),
-          ("sidecar", "inbound", "GET", "shop", "/accounts/1"),
-          ("sidecar", "outbound", "GET", "inventory.internal", "/v1/items"),
-          ("batch", "inbound", "GET", "shop", "/accounts/1"),
-          ("batch", "inbound", "POST", "shop", "/transfers"),
-          ("restart", "inbound", "POST", "shop", "/transfers")]
+             ("resilient", "inbound", "POST", "shop", "/transfers"),
+             ("sidecar", "inbound", "GET", "shop", "/accounts/1"),
+             ("sidecar", "outbound", "GET", "inventory.internal", "/v1/items"),
+             ("batch", "inbound", "GET", "shop", "/accounts/1"),
+             ("batch", "inbound", "POST", "shop", "/transfers"),
+             ("restart", "inbound", "POST", "shop", "/transfers")]
 RATE = 85
 THREADS = 12
 PAUSE = None

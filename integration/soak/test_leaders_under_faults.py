@@ -110,7 +110,8 @@ class Application(Restartable):
 
 class World(ColdGroup):
     def __init__(self, rng, is_cold, control_plane, kubernetes):
-        super().__init__(lambda port, shared: [sys.executable, "-c", PROGRAM, port, shared], control_plane=control_plane,
+        super().__init__(lambda port, shared: [sys.executable, "-c", PROGRAM, port, shared],
+                         control_plane=control_plane,
                          lease=f"{LEASE}s", options=["--stop-timeout", "1s", "--start-timeout", "5s"],
                          kubernetes=kubernetes)
         self.rng, self.is_cold, self.stopping = rng, is_cold, threading.Event()

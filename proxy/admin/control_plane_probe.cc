@@ -34,7 +34,8 @@ void ControlPlaneProbe::refresh(std::function<void()> then) {
     waiting_.push_back(std::move(then));
 }
 
-void ControlPlaneProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {
+void ControlPlaneProbe::on_status(std::size_t endpoint,
+                                  const client::Reply<client::v3::StatusResponse>& reply) {
     const std::string& address = client_.options().endpoints[endpoint];
     // The sidecar's own client would notice a foreign node only at its next failover.
     if (reply.ok()) sidecar_client_.accept_cluster(endpoint, reply.body.header().cluster_id());

@@ -1,5 +1,6 @@
-// Builds the overview's section on duplicate requests; proxy/telemetry/duplicates.h defines the terms. It shows
-// the totals and the paths with the most unblocked duplicates. For each path, it suggests a TOML snippet
+// Builds the overview's section on duplicate requests; proxy/telemetry/duplicates.h defines the terms. It
+// shows the totals and the paths with the most unblocked duplicates. For each path, it suggests a TOML
+// snippet
 // (`lines`) that would block them.
 //
 // The snippet is a copy of the path's route, with a match for that one path and with [route.idempotency]. It
@@ -295,7 +296,8 @@ config::MatchSettings narrowed_match(config::MatchSettings match, const PathDupl
 // Returns the route above `present` that now handles the row's requests with idempotency keys, or null. A
 // reload may have added such a route after the row was recorded.
 const config::RouteSettings* keyed_route_above(const config::Settings& settings,
-                                               const config::RouteSettings& present, const PathDuplicates& row) {
+                                               const config::RouteSettings& present,
+                                               const PathDuplicates& row) {
     const config::MatchSettings match = narrowed_match(present.match, row);
     for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
         if (above->listener == present.listener && uses_keys_of(*above, row) &&

@@ -10,7 +10,7 @@ Headline headline_of(const HeadlineFacts& facts) {
     if (facts.serves_nothing) return {"bad", "No requests can be served: the service is down"};
 
     const std::string duplicates = fmt::format("{} with an idempotency key reached the service",
-                                            count_of(facts.unstopped_retries, "duplicate"));
+                                               count_of(facts.unstopped_retries, "duplicate"));
     if (facts.alerts.empty()) {
         if (facts.unstopped_retries != 0) return {"warn", duplicates};
         return {"good", "All is well", facts.healthy_since};

@@ -70,9 +70,9 @@ class Overview {
     std::map<std::string, TrafficHour> hours_;
 
     std::map<OutcomeTable::Key, TrafficMinute> minutes_;
-    TrafficMinute minute_;                     // of all requests
-    std::vector<Alert> traffic_alerts_;        // as of the last sample
-    TrafficReport traffic_;                    // renewed by samples and pages
+    TrafficMinute minute_;                                  // of all requests
+    std::vector<Alert> traffic_alerts_;                     // as of the last sample
+    TrafficReport traffic_;                                 // renewed by samples and pages
     std::optional<ControlPlaneProbe> control_plane_probe_;  // created by the first collect()
     // Marks the point of the charts at which a new configuration was first seen.
     struct Reload {

@@ -6,7 +6,8 @@
 //                   \--not granted--> replay or error
 //
 // The decisions are made by pure code: key_policy.h defines what the settings guarantee, claim_state.h when
-// the store is called, claim_step.h what follows a claim, and key_disposition.h what is reported to the store.
+// the store is called, claim_step.h what follows a claim, and key_disposition.h what is reported to the
+// store.
 //
 // The owner's response waits in response_buffer.h until the store has recorded it. There are four special
 // cases:

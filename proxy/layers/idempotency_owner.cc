@@ -154,8 +154,9 @@ idempotency::Report IdempotentRequest::report_of(const KeyDisposition& dispositi
     if (disposition.state == KeyDisposition::State::kFreed) return idempotency::Released{};
     if (disposition.state == KeyDisposition::State::kUnknown) return idempotency::Aborted{};
 
-    idempotency::Completion completion{
-        .status = static_cast<std::uint16_t>(disposition.status), .response = nullptr, .rejected = disposition.rejected};
+    idempotency::Completion completion{.status = static_cast<std::uint16_t>(disposition.status),
+                                       .response = nullptr,
+                                       .rejected = disposition.rejected};
     if (disposition.replay == KeyDisposition::Replay::kStatus) {
         completion.response = status_only_response(disposition.status);
     } else if (disposition.replay == KeyDisposition::Replay::kResponse) {

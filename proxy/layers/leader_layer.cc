@@ -374,7 +374,8 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
                 return;
             }
         }
-        if ((leadership_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
+        if ((leadership_lost || failed.failure == Failure::kLeaderLost) &&
+            may_repeat_at_next_leader(*request_)) {
             if (request_->context.from_member) {
                 refuse_member(kMemberInterrupted);
                 return;

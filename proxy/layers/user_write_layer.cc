@@ -20,7 +20,8 @@ struct EndUserInStore {
 
 // Returns true if the route's store learns of this write anyway, either from this request's own claim or from
 // the leader that receives the request.
-bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& end_user) {
+bool store_learns_anyway(const Request& request, const RouteEntry& route,
+                         const idempotency::Digest& end_user) {
     if (request.route->forwards) return route.idempotency->store_is_shared;
     const filters::IdempotencyKey* const key = request.context.key;
     return key != nullptr && key->from_content && key->end_user == end_user &&
@@ -31,7 +32,7 @@ bool store_learns_anyway(const Request& request, const RouteEntry& route, const 
 class UserWriteRequest final : public Relay {
   public:
     UserWriteRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,
-                      std::vector<EndUserInStore> people)
+                     std::vector<EndUserInStore> people)
         : Relay(request, sink), next_(next), people_(std::move(people)) {}
 
     void start() override {
@@ -41,7 +42,8 @@ class UserWriteRequest final : public Relay {
                 --outstanding_;
                 if (outstanding_ == 0) send();
             });
-            if (request_->configuration->routes[entry.route->index].store->invalidate(entry.end_user, on_reply))
+            if (request_->configuration->routes[entry.route->index].store->invalidate(entry.end_user,
+                                                                                      on_reply))
                 ++outstanding_;
         }
 

@@ -85,7 +85,7 @@ leadership::Leader leader_from(const std::string& text) {
 class ControlBackend final : public ElectionBackend {
   public:
     ControlBackend(ElectionContext context, client::Client& control, std::string keys,
-                  std::shared_ptr<unsigned> campaigns)
+                   std::shared_ptr<unsigned> campaigns)
         : loop_(context.loop),
           group_(context.partition),
           name_(context.node.name),
@@ -145,7 +145,8 @@ class ControlBackend final : public ElectionBackend {
 
         // A pod that restarts at a new address finds its own former lease. That lease expires by itself, so
         // wait before reporting a name conflict.
-        if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kControlLeaseMin))
+        if (!leader || !has_same_name(*leader) ||
+            now - leader->since < 2 * std::max(lease_, kControlLeaseMin))
             return {};
         return fmt::format(
             "the process at {}:{} is the leader under the name {}, which this sidecar at {} also uses: give "
@@ -246,25 +247,26 @@ class ControlBackend final : public ElectionBackend {
     template <typename Call, typename TookEffect>
     void call(const leadership::Request& request, const Call& body, TookEffect took_effect) {
         control_.call(body, options(request),
-                     [this, round = request.round, kind = request.kind, took_effect,
-                      counted = count_campaign()](const auto& reply) {
-                         *campaigns_ -= counted;
-                         if (closed_) return;
-                         const Instant now = uv::read_boot_clock();
-                         if (reply.outcome == client::Outcome::kRefused) {
-                             // An expired lease is not reported, because it needs no action from an operator.
-                             if (reply.code != static_cast<int>(grpc::Code::kNotFound))
-                                 refusal_ = reply.reason;
-                             election_.on_refused(round, now);
-                         } else if (!reply.ok()) {
-                             fail(round, reply.reason, reply.secret_refused);
-                         } else if (kind == Kind::kTake) {
-                             election_.on_taken(round, took_effect(reply.body), now);
-                         } else {
-                             election_.on_leased(round, took_effect(reply.body), now);
-                         }
-                         changed_();
-                     });
+                      [this, round = request.round, kind = request.kind, took_effect,
+                       counted = count_campaign()](const auto& reply) {
+                          *campaigns_ -= counted;
+                          if (closed_) return;
+                          const Instant now = uv::read_boot_clock();
+                          if (reply.outcome == client::Outcome::kRefused) {
+                              // An expired lease is not reported, because it needs no action from an
+                              // operator.
+                              if (reply.code != static_cast<int>(grpc::Code::kNotFound))
+                                  refusal_ = reply.reason;
+                              election_.on_refused(round, now);
+                          } else if (!reply.ok()) {
+                              fail(round, reply.reason, reply.secret_refused);
+                          } else if (kind == Kind::kTake) {
+                              election_.on_taken(round, took_effect(reply.body), now);
+                          } else {
+                              election_.on_leased(round, took_effect(reply.body), now);
+                          }
+                          changed_();
+                      });
     }
 
     void fail(std::uint64_t round, const std::string& reason, bool secret_refused) {
@@ -284,22 +286,22 @@ class ControlBackend final : public ElectionBackend {
         range.set_key(keys_ + "leader");  // skips the statuses
         range.set_range_end(client::prefix_end(keys_));
         control_.call(range, options(request),
-                     [this, round = request.round,
-                      counted = count_campaign()](const client::Reply<v3::RangeResponse>& reply) {
-                         *campaigns_ -= counted;
-                         if (closed_) return;
-                         if (!reply.ok()) {
-                             fail(round, reply.reason, reply.secret_refused);
-                         } else {
-                             if (!failure_.empty())
-                                 log_info("{}: the control plane is responding again", group_);
-                             failure_.clear();
-                             secret_refused_ = false;
-                             election_.on_keys(round, keys_from(reply.body), uv::read_boot_clock(),
-                                               loop_.wall());
-                         }
-                         changed_();
-                     });
+                      [this, round = request.round,
+                       counted = count_campaign()](const client::Reply<v3::RangeResponse>& reply) {
+                          *campaigns_ -= counted;
+                          if (closed_) return;
+                          if (!reply.ok()) {
+                              fail(round, reply.reason, reply.secret_refused);
+                          } else {
+                              if (!failure_.empty())
+                                  log_info("{}: the control plane is responding again", group_);
+                              failure_.clear();
+                              secret_refused_ = false;
+                              election_.on_keys(round, keys_from(reply.body), uv::read_boot_clock(),
+                                                loop_.wall());
+                          }
+                          changed_();
+                      });
     }
 
     // A record's proof shows that its writer knows the group's secret. A record without a valid proof counts
@@ -384,8 +386,9 @@ class ControlBackend final : public ElectionBackend {
 }  // namespace
 
 std::unique_ptr<ElectionBackend> make_control_backend(ElectionContext context, client::Client& control,
-                                                     std::string keys, std::shared_ptr<unsigned> campaigns) {
-    return std::make_unique<ControlBackend>(std::move(context), control, std::move(keys), std::move(campaigns));
+                                                      std::string keys, std::shared_ptr<unsigned> campaigns) {
+    return std::make_unique<ControlBackend>(std::move(context), control, std::move(keys),
+                                            std::move(campaigns));
 }
 
 }  // namespace outrider::proxy

@@ -135,7 +135,7 @@ std::unique_ptr<ElectionBackend> make_vote_backend(ElectionContext context, Toke
 // All partitions of a group share the counter `campaigns`. It counts their calls in flight for partitions
 // that this member does not lead.
 std::unique_ptr<ElectionBackend> make_control_backend(ElectionContext context, client::Client& control,
-                                                     std::string keys, std::shared_ptr<unsigned> campaigns);
+                                                      std::string keys, std::shared_ptr<unsigned> campaigns);
 
 // Makes the backend "kubernetes".
 std::unique_ptr<ElectionBackend> make_lease_backend(ElectionContext context);

@@ -346,7 +346,8 @@ void Leadership::Group::step_down_for(const std::string& successor) {
     const Instant now = uv::read_boot_clock();
     const bool began = candidacy().transfer(now, Handover::kUrgent);
     // A partition has no statuses, and the placement chooses its successor.
-    if (began && backend_->has_statuses()) transfers_.name_successor(successor, candidacy().own_term(now)->token);
+    if (began && backend_->has_statuses())
+        transfers_.name_successor(successor, candidacy().own_term(now)->token);
     advance();
 }
 

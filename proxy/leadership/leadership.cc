@@ -65,7 +65,8 @@ Result<void> Leadership::start(const config::Settings& settings,
             } else if (group.backend == config::LeadershipBackend::kKubernetes) {
                 backend = make_lease_backend(std::move(context));
             } else {
-                backend = make_control_backend(std::move(context), *control, keys + partition + "/", campaigns);
+                backend =
+                    make_control_backend(std::move(context), *control, keys + partition + "/", campaigns);
             }
             if (auto opened = made->open(std::move(backend)); !opened)
                 return opened.error().with_context("leadership." + group.name);

@@ -95,8 +95,8 @@ void Roster::grant() {
         control_.loop().schedule(backoff_timer_, kRosterRetry);
     };
     lease_ = std::make_unique<client::Lease>(
-        control_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()}, held,
-        lost);
+        control_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()},
+        held, lost);
 }
 
 // One write is in flight at a time, so that the latest status is written last.
@@ -108,15 +108,16 @@ void Roster::write() {
     put.set_key(prefix_ + settings_.self);
     put.set_value(own_record());
     put.set_lease(lease_->id().value);
-    writing_ = control_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
-        writing_ = 0;
-        if (reply.ok()) {
-            write();
-            return;
-        }
-        dirty_ = true;
-        control_.loop().schedule(backoff_timer_, kRosterRetry);
-    });
+    writing_ =
+        control_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
+            writing_ = 0;
+            if (reply.ok()) {
+                write();
+                return;
+            }
+            dirty_ = true;
+            control_.loop().schedule(backoff_timer_, kRosterRetry);
+        });
 }
 
 void Roster::on_backoff_end() {

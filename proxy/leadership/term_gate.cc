@@ -52,7 +52,7 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
 // one or follows a failed start. Without the second exception, a program that fails to start on every member
 // would keep those requests waiting.
 void TermGate::publish_handover(std::optional<leadership::Handover> handover, Duration time_max,
-                                 Instant now) {
+                                Instant now) {
     if (!handover) planned_until_.reset();
     const bool planned = handover == leadership::Handover::kPlanned ||
                          (handover == leadership::Handover::kUnhealthy && term_opened_);
@@ -75,7 +75,8 @@ bool TermGate::wait_for_requests(leadership::Handover kind, const leadership::Ha
         .write_responses = state_.term()->write_responses_while_closed,
         .has_writes = state_.term()->writes != 0,
         .abort_leaves_unknown_key = state_.term()->keys_at_stake != 0};
-    const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, write_grace, now));
+    const Step step =
+        request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, write_grace, now));
     if (step == Step::kSweep) abort_requests_(AbortScope::kUnsent);
     if (step == Step::kAbort) abort_requests_(AbortScope::kAdmitted);
     return step == Step::kStuck;

@@ -74,7 +74,8 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
             add({.name = "Cookie", .value = sender.cookies, .kind = filters::FieldKind::kCredential});
     }
 
-    sender.is_end_user = route_names_people ? end_user.has_value() : has_credential || !sender.cookies.empty();
+    sender.is_end_user =
+        route_names_people ? end_user.has_value() : has_credential || !sender.cookies.empty();
 
     // Many anonymous users have identical cookies, such as consent=yes, so include the client's address. Only
     // the first address is the client's; the rest belong to proxies.
@@ -113,7 +114,7 @@ void Request::begin_observation() {
     // PUT and DELETE are idempotent by definition, so their duplicates matter only if the client sends an
     // idempotency key.
     const bool duplicate_matters = method == http::Method::kPost || method == http::Method::kPatch ||
-                                (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
+                                   (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
     observed = duplicate_matters && !head().upgrade;
     if (observed) body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
 }

@@ -289,11 +289,13 @@ void Rollouts::carry_out(const Participant::Fetch& fetch) {
 void Rollouts::fetch_from_control_plane(const rollout::VersionId& id) {
     const store::TxnRequest read{
         .compare = {}, .success = {rollout::get(keys_.version(id.number))}, .failure = {}};
-    client::transact(control_, read, kControlCallTimeout, [this, id](const Result<rollout::TxnResult>& reply) {
-        participant_->on_text(loop_.now(), id,
-                              reply ? Text(keys_.view_of(*reply).versions[id.number]->text) : std::nullopt);
-        refresh();
-    });
+    client::transact(control_, read, kControlCallTimeout,
+                     [this, id](const Result<rollout::TxnResult>& reply) {
+                         participant_->on_text(
+                             loop_.now(), id,
+                             reply ? Text(keys_.view_of(*reply).versions[id.number]->text) : std::nullopt);
+                         refresh();
+                     });
 }
 
 void Rollouts::carry_out(const Participant::Check& check) {

@@ -1,5 +1,5 @@
-// Identifies a configuration's routes for the evaluation of a canary phase (control/rollout/canary_analysis.h), and
-// says which redirects are intended. Pure.
+// Identifies a configuration's routes for the evaluation of a canary phase
+// (control/rollout/canary_analysis.h), and says which redirects are intended. Pure.
 //
 // A config version may add a redirect on purpose, so only a redirect loop counts as an error. To find loops,
 // each redirect is followed through the routes.

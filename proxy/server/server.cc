@@ -31,7 +31,7 @@ constexpr Duration kStorePollInterval = 5ms;
 constexpr Duration kBudgetInterval = 250ms;
 
 client::ClientOptions control_client_options(const config::Settings& settings,
-                                     std::shared_ptr<const tls::Identity> identity) {
+                                             std::shared_ptr<const tls::Identity> identity) {
     client::ClientOptions out;
     out.tls = {.mode = settings.control->tls,
                .identity = std::move(identity),
@@ -372,7 +372,8 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
     }
 
     if (settings.control)
-        control_ = std::make_unique<client::Client>(loop_, control_client_options(settings, certificates_.identity()));
+        control_ = std::make_unique<client::Client>(
+            loop_, control_client_options(settings, certificates_.identity()));
     return leadership_->start(settings, listeners, control_.get());
 }
 

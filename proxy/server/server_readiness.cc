@@ -32,7 +32,8 @@ void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
 bool Server::stores_settled() const {
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
-            if (route.idempotency && !route.idempotency->store->has_tried_connecting(worker_count())) return false;
+            if (route.idempotency && !route.idempotency->store->has_tried_connecting(worker_count()))
+                return false;
         }
     }
     return true;

@@ -6,8 +6,8 @@
 
 #include "base/log.h"
 #include "base/sha256.h"
-#include "config/safety_checks.h"
 #include "config/rules/validate.h"
+#include "config/safety_checks.h"
 #include "config/text/source.h"
 #include "config/text/variables.h"
 #include "proxy/rollout/rollouts.h"
@@ -22,7 +22,8 @@ std::string listener_key(const config::ListenerSettings& l) {
 }
 
 // rollout_keys is the only setting in [control] that a reload can change.
-std::optional<config::ControlClientSettings> without_rollout_keys(std::optional<config::ControlClientSettings> control) {
+std::optional<config::ControlClientSettings> without_rollout_keys(
+    std::optional<config::ControlClientSettings> control) {
     if (control) control->rollout_keys.clear();
     return control;
 }
@@ -212,8 +213,8 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
         result.messages.push_back(config::to_string(d));
     if (!loaded.settings) return result;
     if (const auto ok = check_parts(*loaded.settings); !ok) {
-        result.messages.push_back(
-            config::Variables(local_config_.document, config::process_environment()).conceal(ok.error().message));
+        result.messages.push_back(config::Variables(local_config_.document, config::process_environment())
+                                      .conceal(ok.error().message));
         return result;
     }
 

@@ -4,8 +4,8 @@
 #include <filesystem>
 
 #include "base/process_limits.h"
-#include "config/safety_checks.h"
 #include "config/overlay.h"
+#include "config/safety_checks.h"
 #include "config/text/source.h"
 #include "config/version_text.h"
 #include "proxy/rollout/health.h"
@@ -110,13 +110,15 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     Rollouts::Hooks hooks;
     hooks.check = [this](const rollout::Participant::Check& asked) {
         const auto in_use = rollouts_->participant().committed().text;
-        const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.canary_phase};
+        const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow,
+                                        asked.canary_phase};
         config::LoadResult loaded =
             load_version(local_config_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
         Rollouts::Findings found;
         found.warnings = take_warnings(loaded);
         if (ReloadResult result = check(loaded); result.ok) {
-            if (asked.canary_phase) found.changed_groups = changed_groups(snapshot_->settings, *loaded.settings);
+            if (asked.canary_phase)
+                found.changed_groups = changed_groups(snapshot_->settings, *loaded.settings);
             found.clusters = std::move(loaded.settings->clusters);
         } else {
             found.why = std::move(result.messages);
@@ -134,7 +136,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         return errors;
     };
     hooks.local_config = [this] {
-        Rollouts::LocalConfig out{config::Variables(local_config_.document, config::process_environment()), {}};
+        Rollouts::LocalConfig out{config::Variables(local_config_.document, config::process_environment()),
+                                  {}};
         if (!rollouts_->participant().serving().text) return out;
         if (const auto& own = local_config_.loaded.settings) {
             out.differs = {config::safety_checks_of(config::weakenings(snapshot_->settings, *own)),

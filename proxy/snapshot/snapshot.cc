@@ -50,8 +50,7 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
                                                           const SnapshotParts& parts) {
     auto out = std::make_shared<RouteIdempotency>();
     out->store = parts.store(route.idempotency->store);
-    if (out->store)
-        out->store->longest_ttl = std::max(out->store->longest_ttl, route.idempotency->key_ttl());
+    if (out->store) out->store->longest_ttl = std::max(out->store->longest_ttl, route.idempotency->key_ttl());
     const auto store = std::ranges::find(stores, route.idempotency->store, &config::StoreSettings::name);
     require(store != stores.end(), "a route's store is in the settings");
     out->store_is_shared = config::is_shared(store->kind);

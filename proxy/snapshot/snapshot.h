@@ -34,8 +34,8 @@
 #include "proxy/snapshot/recent_warning.h"
 #include "proxy/snapshot/shared_count.h"
 #include "proxy/snapshot/worker_metrics.h"
-#include "proxy/telemetry/outcomes.h"
 #include "proxy/telemetry/duplicates.h"
+#include "proxy/telemetry/outcomes.h"
 
 namespace outrider::proxy {
 
@@ -105,8 +105,8 @@ struct RouteEntry {
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without [route.idempotency]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
 
-    // Counts the requests for DuplicateObserver, by [worker][has a key][is an unblocked duplicate]. It is empty
-    // unless the route is observed.
+    // Counts the requests for DuplicateObserver, by [worker][has a key][is an unblocked duplicate]. It is
+    // empty unless the route is observed.
     std::vector<std::array<std::array<Counter*, 2>, 2>> observed;
 
     // A guarded or forwarding route has its group's leader state, or one for each partition.

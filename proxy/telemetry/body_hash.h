@@ -1,5 +1,5 @@
-// Hashes a request's body while it streams to the upstream, so that DuplicateObserver (duplicates.h) can recognize
-// duplicates.
+// Hashes a request's body while it streams to the upstream, so that DuplicateObserver (duplicates.h) can
+// recognize duplicates.
 //
 // The results depend neither on how the body is split into slices, nor on its multipart boundary, which a
 // browser chooses again each time it sends the request.

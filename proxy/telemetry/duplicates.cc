@@ -179,7 +179,7 @@ bool DuplicateObserver::follows_other_write(const ObservedRequest& request) {
 }
 
 PathDuplicates& DuplicateObserver::row_of(std::uint64_t id, const ObservedRequest& request,
-                                    std::string_view folded_path) {
+                                          std::string_view folded_path) {
     auto& rows = paths_[id % paths_.size()];
     auto* row = std::ranges::find(rows, id, &PathDuplicates::id);
     if (row != rows.end()) return *row;

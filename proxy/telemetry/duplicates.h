@@ -1,6 +1,6 @@
 // Implements `observe_duplicates`: it counts the requests that reach the service more than once, and records
-// why. proxy/admin/duplicates_report.cc shows the result. Only digests, counts and names are kept. The digests
-// are XXH3 with a secret seed, and serve only for statistics.
+// why. proxy/admin/duplicates_report.cc shows the result. Only digests, counts and names are kept. The
+// digests are XXH3 with a secret seed, and serve only for statistics.
 //
 // A *duplicate* (a "copy" in identifiers) has the same idempotency key or the same content as an earlier
 // request. An *unblocked duplicate* (a "repeat" in identifiers) is one that reached the service.

@@ -50,7 +50,8 @@ std::string reference() {
 std::vector<std::string> blocks(const std::string& text, const std::string& language) {
     std::vector<std::string> out;
     const std::string exactly_once = "```" + language + "\n";
-    for (std::size_t at = text.find(exactly_once); at != std::string::npos; at = text.find(exactly_once, at)) {
+    for (std::size_t at = text.find(exactly_once); at != std::string::npos;
+         at = text.find(exactly_once, at)) {
         at += exactly_once.size();
         out.push_back(text.substr(at, text.find("```", at) - at));
     }

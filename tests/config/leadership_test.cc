@@ -105,9 +105,10 @@ constexpr std::string_view kControlPlane = "[control]\nendpoints = [\"core-0:237
 
 TEST(ConfigLeadership, AGroupNeedsNoRouteAndNoListener) {
     const std::string_view votes = kRight.substr(0, kRight.find("[[listener]]"));
-    const std::string by_control_plane = std::string(kControlPlane) +
-                                  "[leadership.jobs]\nsecret = \"0123456789abcdef0123456789abcdef\"\nbackend "
-                                  "= \"control\"\nstandby = \"cold\"\n";
+    const std::string by_control_plane =
+        std::string(kControlPlane) +
+        "[leadership.jobs]\nsecret = \"0123456789abcdef0123456789abcdef\"\nbackend "
+        "= \"control\"\nstandby = \"cold\"\n";
     for (const std::string& file : {std::string(votes), by_control_plane}) {
         const LoadResult result = parse_text(file);
         EXPECT_TRUE(result.settings);
@@ -160,8 +161,8 @@ TEST(ConfigLeadership, AGroupWithAControlPlaneNeedsNoMembersAndNoState) {
                     testing::Contains(HasSubstr("needs the IP address of this machine in [node] address")));
     }
     const auto with = [&](std::string_view text, std::string_view by) {
-        return lines_of(
-            parse_text(std::string(file).replace(file.find(text), text.size(), by) + std::string(kControlPlane)));
+        return lines_of(parse_text(std::string(file).replace(file.find(text), text.size(), by) +
+                                   std::string(kControlPlane)));
     };
     EXPECT_THAT(with("0.0.0.0:8080", "127.0.0.1:8080"), testing::Contains(HasSubstr("is on loopback")));
     EXPECT_THAT(with("10.0.0.7", "fd00::7"), testing::Contains(HasSubstr("accepts only IPv4")));

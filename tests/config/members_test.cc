@@ -22,7 +22,8 @@ constexpr const char* kRemoteControlPlane = "[control]\nendpoints = ['10.0.0.2:2
 
 TEST(ConfigMembers, AnAddressThatLeadsToNoSidecarIsRefused) {
     for (const char* address : {"a.example", "0.0.0.0", "::", "::0", "224.0.0.1", "ff02::1", "fe80::1"})
-        EXPECT_THAT(findings(address, "[::]", kLocalControlPlane), HasSubstr("not a usable unicast IP address"));
+        EXPECT_THAT(findings(address, "[::]", kLocalControlPlane),
+                    HasSubstr("not a usable unicast IP address"));
     EXPECT_THAT(findings("fd00::1", "0.0.0.0", kRemoteControlPlane), HasSubstr("accepts only IPv4"));
     EXPECT_EQ(findings("fd00::1", "[::]", kRemoteControlPlane), "");
     EXPECT_EQ(findings("10.0.0.1", "[::]", kRemoteControlPlane), "");
@@ -30,7 +31,8 @@ TEST(ConfigMembers, AnAddressThatLeadsToNoSidecarIsRefused) {
 
 TEST(ConfigMembers, LoopbackIsNotAnnouncedToOtherMachines) {
     const std::string gossip = "[gossip]\njoin = ['10.0.0.2:7946']\nkeys = ['" + std::string(32, 'k') + "']";
-    EXPECT_THAT(findings("127.0.0.1", "0.0.0.0", kRemoteControlPlane), HasSubstr("cannot reach this sidecar"));
+    EXPECT_THAT(findings("127.0.0.1", "0.0.0.0", kRemoteControlPlane),
+                HasSubstr("cannot reach this sidecar"));
     EXPECT_THAT(findings("127.0.0.1", "10.0.0.1", gossip), HasSubstr("cannot reach this sidecar"));
     EXPECT_EQ(findings("", "0.0.0.0", kLocalControlPlane), "");
     const std::string named = "[control]\nendpoints = ['core:2379']";

@@ -87,8 +87,9 @@ TEST(Layers, OnlyAllowWithItsNameRemovesCallers) {
     EXPECT_EQ(errors(kWebOnly, open, Proposal{}),
               "new:1:1: route[1]: route 'pay' loses its callers list, so any client can call it; if this is "
               "intended, use --allow callers\n");
-    EXPECT_NE(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"keys", "ranges"}, .canary_phase = false}),
-              "");
+    EXPECT_NE(
+        errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"keys", "ranges"}, .canary_phase = false}),
+        "");
     EXPECT_EQ(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"callers"}, .canary_phase = true}), "");
     EXPECT_EQ(errors(kWebOnly, open), "") << "a committed version is not judged again";
 }

@@ -307,7 +307,8 @@ TEST(SafetyChecks, AgreesWithRoutingEveryRequest) {
             const bool keyed = request.methods[0] == "POST" || request.methods[0] == "PATCH";
             if (keyed && (is == nullptr || is->name != was->name)) expected.insert("keys");
         }
-        ASSERT_THAT(safety_checks_of(weakenings(before, after)), testing::ElementsAreArray(expected)) << round;
+        ASSERT_THAT(safety_checks_of(weakenings(before, after)), testing::ElementsAreArray(expected))
+            << round;
     }
 }
 

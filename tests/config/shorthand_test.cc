@@ -31,7 +31,8 @@ TEST(ConfigShorthand, HoldIsADurationOrZero) {
 }
 
 TEST(ConfigShorthand, ExactlyOnceNeedsPostgres) {
-    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop", .exactly_once = {.all = true}};
+    Shorthand options{
+        .to = "3000", .keys = "postgres://db/shop", .service = "shop", .exactly_once = {.all = true}};
     EXPECT_EQ(settings_for(options).routes.at(0).idempotency->on_unknown, OnUnknown::kExactlyOnce);
     for (const char* keys : {"", "./keys", "redis://cache"}) {
         options.keys = keys;

@@ -44,8 +44,9 @@ STORES = directories("filters/idempotency/stores", ". shared local redis postgre
 LEADERSHIP = directories("control/leadership", ". handover exec")
 NODE = directories("control/node", "environment storage peers . api process")
 CLI = directories("cli", "common check ctl demo exec top .")
-PROXY = directories("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
-                "rollout request layers server admin")
+PROXY = directories("proxy",
+                    "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
+                    "rollout request layers server admin")
 
 # Maps each layer to the other layers that it may include. The longest matching prefix of a file's path
 # determines its layer: base/uv/loop.cc belongs to base/uv, and base/units.h to base (which is pure, and does
@@ -70,7 +71,8 @@ LAYERS: Dict[str, Sequence[str]] = {
     **in_order(NODE, *BASE, *CONFIG, "base/page", "base/wal",
                *directories("control", "api page proto raft store")),
     **in_order(PROXY, *BASE, *CONFIG, *FILTERS, *STORES, *LEADERSHIP, "base/page", "base/wal",
-               "filters/idempotency/rules", *directories("control", "client kubernetes mesh proto rollout swim")),
+               "filters/idempotency/rules",
+               *directories("control", "client kubernetes mesh proto rollout swim")),
     **in_order(CLI, *BASE, *CONFIG, *FILTERS, *LEADERSHIP, *NODE, *PROXY, "base/wal", "cli/demo/ledger",
                "cli/inject", *directories("control", "client proto rollout")),
     "cli/inject": ("base", "base/json", *CONFIG),

@@ -82,18 +82,20 @@ struct HandoverRules {
     }
     leadership::Succession::Decision compare_positions(const leadership::Candidacy& process, Instant now) {
         const std::optional<leadership::Leader> leader = process.leader(now);
-        const bool refusable = process.handover() == leadership::Handover::kPlanned && process.wants_to_lead();
-        return succession.step({.others = exchange.statuses(),
-                                .leader = leader ? leader->token : 0,
-                                .leader_until = leader ? leader->until : Instant::max(),
-                                .leads = process.own_term(now).has_value(),
-                                .wants_to_lead = process.wants_to_lead() && (!transfers.failed() || transfers.may_campaign()),
-                                .forced = transfers.forced(),
-                                .handover = process.handover(),
-                                .quiesced = quiesced,
-                                .transfer = refusable ? transfers.accepted() : std::nullopt,
-                                .reported = reported},
-                               now);
+        const bool refusable =
+            process.handover() == leadership::Handover::kPlanned && process.wants_to_lead();
+        return succession.step(
+            {.others = exchange.statuses(),
+             .leader = leader ? leader->token : 0,
+             .leader_until = leader ? leader->until : Instant::max(),
+             .leads = process.own_term(now).has_value(),
+             .wants_to_lead = process.wants_to_lead() && (!transfers.failed() || transfers.may_campaign()),
+             .forced = transfers.forced(),
+             .handover = process.handover(),
+             .quiesced = quiesced,
+             .transfer = refusable ? transfers.accepted() : std::nullopt,
+             .reported = reported},
+            now);
     }
 
     bool joined_ = false;

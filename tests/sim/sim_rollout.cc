@@ -441,7 +441,8 @@ class Service {
             sidecar.core->on_served(now_, serve.version, {});
             return;
         }
-        const bool ends_canary_phase = serve.version != sidecar.core->committed() && !sidecar.condition.draining;
+        const bool ends_canary_phase =
+            serve.version != sidecar.core->committed() && !sidecar.condition.draining;
         expect(!ends_canary_phase || sidecar.disk.trying == serve.version.id,
                "a crash of the canary " + sidecar.name + " leaves no trace");
         crash(sidecar);
@@ -770,7 +771,7 @@ class Service {
     std::deque<Sidecar> sidecars_;
     Sidecar* latecomer_ = nullptr;
     std::deque<Operator> operators_;
-    std::vector<std::string> texts_in_use_{""};  // the current one is last
+    std::vector<std::string> texts_in_use_{""};         // the current one is last
     bool tried_ = false, canary_phase_undone_ = false;  // since the last commit
     std::set<VersionId> committed_{VersionId{}};
     std::map<std::pair<VersionId, std::string>, const Operator*> canary_phases_;  // by version and canary

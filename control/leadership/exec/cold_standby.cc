@@ -150,7 +150,8 @@ void ColdStandby::on_probed(bool passed) {
 }
 
 bool ColdStandby::port_probed() const {
-    return !checked_ || (probed_token_ == own_term_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
+    return !checked_ ||
+           (probed_token_ == own_term_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
 }
 
 void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {

@@ -64,8 +64,8 @@ class ColdStandby {
         kServing,
         // The program has failed, and is stopped once its requests have finished.
         kFailed,
-        kStopping,  // the wrapper must stop it
-        kIneligible,     // backing off after a failure
+        kStopping,    // the wrapper must stop it
+        kIneligible,  // backing off after a failure
         // A wrapper runs a program that this process has not ordered for the current term.
         kStray,
         // A process without a wrapper passes the program's health check.

@@ -35,7 +35,8 @@ std::optional<Contender> most_advanced(const Succession::Input& input, bool succ
         const std::optional<SuccessionStatus>& succession_status = status.succession_status;
         if (!succession_status || !succession_status->wants_to_lead || !succession_status->position) continue;
         if (successor && (!status.may_lead || (named && name != input.transfer->to))) continue;
-        if (!best || *succession_status->position > best->position) best = {name, *succession_status->position};
+        if (!best || *succession_status->position > best->position)
+            best = {name, *succession_status->position};
     }
     return best;
 }
@@ -136,7 +137,8 @@ void Succession::handover(const Input& input, Instant now, Decision& out) {
         wake_by(out, since + wait / 2);
         return;
     }
-    out.succession_status = SuccessionStatus{.position = position_, .wants_to_lead = input.wants_to_lead, .paused = true, .heard = heard_};
+    out.succession_status = SuccessionStatus{
+        .position = position_, .wants_to_lead = input.wants_to_lead, .paused = true, .heard = heard_};
 
     const std::optional<Contender> best = most_advanced(input, /*successor=*/true);
     const auto may_lead = [](const auto& other) { return other.second.may_lead; };
@@ -174,7 +176,8 @@ std::string Succession::refusal(const Input& input, Duration waited) const {
 void Succession::follow(const Input& input, Instant now, Decision& out) {
     const auto is_paused_leader = [&](const auto& other) {
         const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
-        return succession_status && succession_status->paused && succession_status->heard.leader == input.leader;
+        return succession_status && succession_status->paused &&
+               succession_status->heard.leader == input.leader;
     };
     const auto leader = std::find_if(input.others.begin(), input.others.end(), is_paused_leader);
     if (leader == input.others.end()) {
@@ -185,8 +188,10 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
     merge_leader_position(leader->second.succession_status->heard);
     inquire(now, out);
     if (position_)
-        out.succession_status = SuccessionStatus{
-            .position = position_, .wants_to_lead = input.wants_to_lead && hears_majority(input), .heard = heard_};
+        out.succession_status =
+            SuccessionStatus{.position = position_,
+                             .wants_to_lead = input.wants_to_lead && hears_majority(input),
+                             .heard = heard_};
 }
 
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
@@ -204,7 +209,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
 
     inquire(now, out);
     const bool wants_to_lead = connected && input.wants_to_lead;
-    out.succession_status = SuccessionStatus{.position = position_, .wants_to_lead = wants_to_lead, .paused = paused_, .heard = heard_};
+    out.succession_status = SuccessionStatus{
+        .position = position_, .wants_to_lead = wants_to_lead, .paused = paused_, .heard = heard_};
     out.may_campaign = position_ && input.forced;
     if (out.may_campaign || !connected) return;
 
@@ -212,7 +218,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     // reached that position can campaign immediately.
     const auto paused = [&](const auto& other) {
         const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
-        return succession_status && succession_status->paused && succession_status->heard.leader == heard_.leader;
+        return succession_status && succession_status->paused &&
+               succession_status->heard.leader == heard_.leader;
     };
     if (position_ >= heard_.last &&
         (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
@@ -234,7 +241,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
 
     std::optional<Contender> best = most_advanced(input, /*successor=*/false);
     out.may_campaign = position_ >= heard_.required && (!best || position_ >= best->position);
-    if (wants_to_lead && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
+    if (wants_to_lead && position_ && (!best || *position_ > best->position))
+        best = {settings_.self, *position_};
     if (best && best->position < heard_.required)
         out.deadlock =
             Deadlock{.most_advanced = best->name, .position = best->position, .known = heard_.last};
@@ -249,7 +257,8 @@ bool Succession::knows_positions() const {
 bool Succession::group_has_positions(const Input& input) const {
     return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
                const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
-               return other.second.knows_positions || (succession_status && succession_status->position > Position{});
+               return other.second.knows_positions ||
+                      (succession_status && succession_status->position > Position{});
            });
 }
 

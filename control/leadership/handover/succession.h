@@ -48,7 +48,7 @@ class Succession {
 
         Instant leader_until = Instant::max();  // end of the leader's lease
         bool leads = false;                     // this member is that leader
-        bool wants_to_lead = false;                   // see SuccessionStatus::wants_to_lead
+        bool wants_to_lead = false;             // see SuccessionStatus::wants_to_lead
 
         // True while an operator forces this member to lead.
         bool forced = false;
@@ -77,9 +77,9 @@ class Succession {
     };
 
     struct Decision {
-        bool may_campaign = true;     // this member may campaign
-        bool releases = false;  // the handover may end
-        std::string refusal{};  // not empty: cancel the transfer
+        bool may_campaign = true;  // this member may campaign
+        bool releases = false;     // the handover may end
+        std::string refusal{};     // not empty: cancel the transfer
 
         // The caller sends the service a health check, and passes the result to on_checked().
         bool checks = false;

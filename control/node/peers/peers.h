@@ -15,7 +15,8 @@
 //   * A member's frames are buffered until its log id is durably remembered.
 //   * A link that is silent for `silence_timeout` is closed; both ends ping three times per timeout. TCP
 //     alone would take minutes to recover after a partition has healed.
-//   * Output to a slow peer is bounded by kQueuedBytesMax, and connections without a Hello by kUnknownPeersMax.
+//   * Output to a slow peer is bounded by kQueuedBytesMax, and connections without a Hello by
+//   kUnknownPeersMax.
 //   * A hang-up is an ordinary event at any moment, even during a write.
 #pragma once
 

@@ -52,9 +52,9 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
     if (result >= 500 && rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown) return kUnknown;
 
     KeyDisposition done{.state = KeyDisposition::State::kDone,
-                 .replay = KeyDisposition::Replay::kResponse,
-                 .status = response.status,
-                 .rejected = rejected && !response.other_attempt_sent};
+                        .replay = KeyDisposition::Replay::kResponse,
+                        .status = response.status,
+                        .rejected = rejected && !response.other_attempt_sent};
     if (policy == KeyPolicy::kWebhook) {
         done.replay = KeyDisposition::Replay::kStatus;
     } else if (response.too_large) {
@@ -80,7 +80,8 @@ std::optional<KeyDisposition> when_unwanted(OwnerResponse response, KeyPolicy po
 }  // namespace disposition
 }  // namespace
 
-std::optional<KeyDisposition> disposition_of(OwnerEvent event, const OwnerResponse& response, KeyPolicy policy) {
+std::optional<KeyDisposition> disposition_of(OwnerEvent event, const OwnerResponse& response,
+                                             KeyPolicy policy) {
     switch (event) {
         case OwnerEvent::kNotSent:
             return disposition::kFreed;

@@ -87,6 +87,7 @@ struct KeyDisposition {
 };
 
 // Returns the key's fate. After kHead and kUnwanted it may return nothing, and the key stays in flight.
-std::optional<KeyDisposition> disposition_of(OwnerEvent event, const OwnerResponse& response, KeyPolicy policy);
+std::optional<KeyDisposition> disposition_of(OwnerEvent event, const OwnerResponse& response,
+                                             KeyPolicy policy);
 
 }  // namespace outrider::idempotency

@@ -9,7 +9,14 @@
 
 namespace outrider::idempotency {
 
-enum class KeyPolicy : std::uint8_t { kAtMostOnce, kReexecute, kDeduplicated, kExactlyOnce, kWebhook, kContent };
+enum class KeyPolicy : std::uint8_t {
+    kAtMostOnce,
+    kReexecute,
+    kDeduplicated,
+    kExactlyOnce,
+    kWebhook,
+    kContent
+};
 
 struct PolicyRules {
     enum OnServerError : std::uint8_t { kReplay, kLeaveUnknown, kAskMark, kFreeKey };

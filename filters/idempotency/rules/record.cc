@@ -117,7 +117,8 @@ struct Reader {
         stored.expires = {number<std::int64_t>()};
 
         const auto flags = number<std::uint8_t>();
-        if ((flags & ~(kRejected | kOfEndUser | kInvalidated)) != kHasOperation) refuse("has an invalid flag");
+        if ((flags & ~(kRejected | kOfEndUser | kInvalidated)) != kHasOperation)
+            refuse("has an invalid flag");
         stored.rejected = (flags & kRejected) != 0;
         stored.of_end_user = (flags & kOfEndUser) != 0;
         stored.invalidated = (flags & kInvalidated) != 0;

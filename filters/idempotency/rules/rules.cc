@@ -105,7 +105,8 @@ bool would_forward(const KeyState& key, const ClaimRequest& claim_request, const
            (policy.on_lost_owner == OnLostOwner::kReexecute && claim_request.now >= key.attempt_end);
 }
 
-ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy, Generation next) {
+ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
+                       Generation next) {
     const KeyPhase phase = phase_at(key, claim_request.now);
     if (!would_forward(key, claim_request, policy)) {
         return {Write::kNothing, evaluate(key, phase, claim_request, policy)};
@@ -116,8 +117,7 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
     const Instant attempt_end = claim_request.now + policy.attempt;
     const Instant ttl_start = policy.ttl_from_response ? attempt_end : claim_request.now;
     const Instant ttl_end = std::max(ttl_start + policy.ttl, attempt_end);
-    const bool ends_with_attempt =
-        policy.on_lost_owner == OnLostOwner::kRelease || policy.ttl_from_response;
+    const bool ends_with_attempt = policy.on_lost_owner == OnLostOwner::kRelease || policy.ttl_from_response;
 
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
@@ -142,9 +142,10 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
             .result = Forward{.owner = key.owner, .attempt_end = attempt_end, .reexecution = reexecution}};
 }
 
-ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder, const ClaimRequest& claim_request,
-                                      const IdempotencyPolicy& policy) {
-    if (phase_at(holder, claim_request.now) == KeyPhase::kInFlight) return evaluate_in_flight(claim_request, policy);
+ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder,
+                                      const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
+    if (phase_at(holder, claim_request.now) == KeyPhase::kInFlight)
+        return evaluate_in_flight(claim_request, policy);
     return OtherCredentials{holder_id};
 }
 

@@ -336,12 +336,13 @@ bool would_forward(const KeyState& key, const ClaimRequest& claim_request, const
 // Decides what happens to a request. Only Forward changes `key`, which is then in flight with the generation
 // `next`. That generation must be above all that any key had before. The result is never OtherCredentials,
 // StoreFull or StoreFailed.
-ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy, Generation next);
+ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
+                       Generation next);
 
 // Returns the result for a request that its own key would forward, while the key `holder` holds its
 // operation. A holder in flight may still be released or rejected, so the request waits like any duplicate.
-ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder, const ClaimRequest& claim_request,
-                                      const IdempotencyPolicy& policy);
+ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder,
+                                      const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
 // ---- The owner reports ------------------------------------------------------------------------------------
 

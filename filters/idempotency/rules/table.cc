@@ -41,10 +41,11 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 // ---- Requests and owners ----------------------------------------------------------------------------------
 
 std::optional<ClaimRequestEffects> IdempotencyTable::evaluate(Entry* own, const ClaimRequest& claim_request,
-                                                         const IdempotencyPolicy& policy) {
+                                                              const IdempotencyPolicy& policy) {
     if (own != nullptr && !would_forward(own->second.state, claim_request, policy)) {
         // The request claims nothing, so it needs no generation.
-        const ClaimRequestStep step = outrider::idempotency::claim(own->second.state, claim_request, policy, {});
+        const ClaimRequestStep step =
+            outrider::idempotency::claim(own->second.state, claim_request, policy, {});
         return ClaimRequestEffects{.persist = std::nullopt, .result = step.result, .awaited = own->first};
     }
 
@@ -60,19 +61,22 @@ std::optional<ClaimRequestEffects> IdempotencyTable::evaluate(Entry* own, const 
         .awaited = holder->first};
 }
 
-ClaimRequestEffects IdempotencyTable::claim(const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
+ClaimRequestEffects IdempotencyTable::claim(const ClaimRequest& claim_request,
+                                            const IdempotencyPolicy& policy) {
     const Digest& key = claim_request.request.key;
     Entry* entry = lookup_live(key, claim_request.now);
     if (entry != nullptr && is_stale(entry->second.state, claim_request, policy)) {
         erase(*entry);
         entry = nullptr;
     }
-    if (std::optional<ClaimRequestEffects> decided = evaluate(entry, claim_request, policy)) return std::move(*decided);
+    if (std::optional<ClaimRequestEffects> decided = evaluate(entry, claim_request, policy))
+        return std::move(*decided);
 
     const Generation next{last_generation_.value + 1};
     const KeyLabel& label = claim_request.request.label;
     const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request);
-    if (!accepts(claim_request.request) || !make_room(entry, label_bytes + limits_.reserve.value, claim_request.now)) {
+    if (!accepts(claim_request.request) ||
+        !make_room(entry, label_bytes + limits_.reserve.value, claim_request.now)) {
         const Instant room_at = std::max(claim_request.now, next_due().value_or(claim_request.now));
         return {.persist = std::nullopt, .result = StoreFull{room_at}};
     }
@@ -84,7 +88,8 @@ ClaimRequestEffects IdempotencyTable::claim(const ClaimRequest& claim_request, c
     }
     note_dead_response(entry->second);
     untrack(*entry);
-    const ClaimRequestStep step = outrider::idempotency::claim(entry->second.state, claim_request, policy, next);
+    const ClaimRequestStep step =
+        outrider::idempotency::claim(entry->second.state, claim_request, policy, next);
     reinsert(*entry);
     last_generation_ = next;
     return {record_of(key, entry->second.state, anchor_), step.result};
@@ -131,7 +136,7 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
 }
 
 std::vector<ReleasedRecord> IdempotencyTable::invalidate(const Digest& end_user,
-                                                       const std::optional<Digest>& spared) {
+                                                         const std::optional<Digest>& spared) {
     std::vector<ReleasedRecord> dropped;
     const auto [first, last] = holders_.equal_range(end_user);
     const std::vector<const Entry*> holders(first, last);

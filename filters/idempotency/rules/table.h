@@ -89,7 +89,7 @@ inline bool is_final(const KeyState& key) {
     return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_end_user;
 }
 
-struct ClaimRequestEffects {             // carried out in this order
+struct ClaimRequestEffects {        // carried out in this order
     std::optional<Record> persist;  // durable BEFORE forwarding
     ClaimResult result;
 
@@ -352,7 +352,7 @@ class IdempotencyTable {
     // Returns the result for a duplicate, or nullopt if the request may claim its key. `own` is the entry of
     // that key, or null.
     std::optional<ClaimRequestEffects> evaluate(Entry* own, const ClaimRequest& claim_request,
-                                           const IdempotencyPolicy& policy);
+                                                const IdempotencyPolicy& policy);
 
     // Finishes a report that has changed the untracked `entry`. The entry is tracked again, or erased.
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);

@@ -82,7 +82,7 @@ class StoreClient {
     // Tries to claim the request's key; Claimant::on_claim_result() follows. The client copies `request` and
     // `policy`. `arrived` is the loop time from which wait_timeout counts.
     virtual void claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
-                        Instant arrived) = 0;
+                       Instant arrived) = 0;
 
     // Stops an outstanding claim() from waiting. The claimant still gets its result: Conflict if the request
     // was parked, and otherwise any result, even Forward.

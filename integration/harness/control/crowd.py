@@ -77,7 +77,8 @@ class Crowd:
 
     async def _live(self, number):
         (main, _), (leases, _), (watch, events) = [await self._connect(number) for _ in range(3)]
-        registry, reports = (f"outrider/{directory}/ledger/crowd-{number}" for directory in ("registry", "reports"))
+        registry, reports = (f"outrider/{directory}/ledger/crowd-{number}"
+                             for directory in ("registry", "reports"))
         reads = [{"request_range": one} for one in (under(ROLLOUTS), key(registry), key(reports))]
         report = {"process": str(number), "outrider": "0", "serves": 0, "checked": 0, "why": []}
         known = {}

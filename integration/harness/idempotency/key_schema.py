@@ -152,7 +152,8 @@ def attempt(key, handler, isolation, mark_first, commit, report):
         assert claim.result in ("in_flight", *ended), claim
         return
     yield
-    statements = [("SELECT outrider.mark(%s)", claim.exactly_once), ("INSERT INTO bookings VALUES (%s)", key.name)]
+    statements = [("SELECT outrider.mark(%s)", claim.exactly_once),
+                  ("INSERT INTO bookings VALUES (%s)", key.name)]
     first, second = statements if mark_first else reversed(statements)
     try:
         yield from handler.run(f"BEGIN ISOLATION LEVEL {isolation}; {first[0]}", first[1])

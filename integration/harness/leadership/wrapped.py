@@ -83,15 +83,17 @@ class ColdGroup:
     LOCKED = 'exec 9>>"$0/lock"; flock -n 9 || echo "$OUTRIDER_FENCING_TOKEN" >>"$0/overlaps"; ' \
              'echo "$OUTRIDER_FENCING_TOKEN" >>"$0/tokens"; "$@"; exit'
 
-    def __init__(self, program, health="/healthz", control_plane=None, lease="2s", options=(), kubernetes=None,
+    def __init__(self, program, health="/healthz", control_plane=None, lease="2s", options=(),
+                 kubernetes=None,
                  size=3):
         self.shared = pathlib.Path(tempfile.mkdtemp(prefix="shared-"))
         addresses = {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(size)}
-        agreement = {"secret": SECRET, **({"backend": "control"} if control_plane else {"members": addresses})}
+        agreement = {"secret": SECRET,
+                     **({"backend": "control"} if control_plane else {"members": addresses})}
         if kubernetes:
             agreement = {"backend": "kubernetes"}
         control = control_plane and toml_table("[control]", {"endpoints": control_plane.endpoints.split(","),
-                                                      "prefix": f"{uuid.uuid4()}/"})
+                                                             "prefix": f"{uuid.uuid4()}/"})
         self.members = []
         for name in addresses:
             member, port = Member("", drain={"timeout": "30s"}, environment=kubernetes), free_port()

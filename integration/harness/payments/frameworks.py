@@ -114,7 +114,8 @@ def at_commit(postgres, statement):
                  "FOR EACH ROW EXECUTE FUNCTION at_commit()")
 
 
-def pay_under_kills(shop, postgres, is_exactly_once=True, kills=6, request=request_for, decline_status=422, **habits):
+def pay_under_kills(shop, postgres, is_exactly_once=True, kills=6, request=request_for, decline_status=422,
+                    **habits):
     """Starts the shop, and sends payments while killing processes. Returns the payments and the faults, as
     audit() takes them. `habits` is passed to Payers."""
     def is_committing():

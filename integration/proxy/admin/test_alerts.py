@@ -115,10 +115,10 @@ def test_untrusted_client_headers_only_warn_but_a_real_loop_or_timeout_is_critic
         with Sidecar(body) as sidecar, Sidecar(route(cluster="back") + cluster("back", sidecar.port)) as back:
             assert sidecar.reload(body + under("loop", cluster="loop") + cluster("loop", back.port))[0] == 200
             scenarios = {"via": ([("Via", sidecar.get("/via").one("via").decode())] * 30, "warning"),
-                      "passed": ([grpc, ("grpc-timeout", "0n")], "warning"),
-                      "tiny": ([grpc, ("grpc-timeout", "1m")], "warning"),
-                      "fair": ([grpc, ("grpc-timeout", "10m")], "critical"),
-                      "loop": ([], "critical")}
+                         "passed": ([grpc, ("grpc-timeout", "0n")], "warning"),
+                         "tiny": ([grpc, ("grpc-timeout", "1m")], "warning"),
+                         "fair": ([grpc, ("grpc-timeout", "10m")], "critical"),
+                         "loop": ([], "critical")}
             for name, (fields, _) in 3 * list(scenarios.items()):
                 sidecar.get("/" + name, method="POST", body=b"", fields=fields)
             clock.advance(6)

@@ -134,7 +134,8 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     assert bystander.get().status == 200 and f.INITIAL_WINDOW_SIZE not in bystander.settings
 
     client.send(b"".join(map(f.reset, held)))
-    wait_until(lambda: client.exactly_once() or client.settings[f.INITIAL_WINDOW_SIZE] == f.WINDOW, interval=0.1)
+    wait_until(lambda: client.exactly_once() or client.settings[f.INITIAL_WINDOW_SIZE] == f.WINDOW,
+               interval=0.1)
     assert scrape(sidecar).sum("outrider_http2_violations_total") == 0
 
 

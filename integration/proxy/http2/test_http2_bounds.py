@@ -317,7 +317,7 @@ def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
                 client.send(f.headers(stream, bomb(8)))
                 client.until(lambda: len(client.streams[stream].body) == 59999)
         assert 0 < scrape(sidecar).sum("process_resident_memory_bytes") - before < 25e6, \
-               "bodies are 90 MB, heads 48 MB"
+        "bodies are 90 MB, heads 48 MB"
 
 
 @pytest.mark.needs("namespaces")
@@ -343,7 +343,8 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scenario):
     slow.request()
     wait_until(lambda: slow.send(f.window(1, 1)) and slow.exactly_once() or slow.streams[1].over, 20)
     assert slow.streams[1].reset == f.CANCEL and len(slow.streams[1].body) > 1
-    assert scenario.client().get("/keyed", "POST", [("idempotency-key", "keys-still-have-room")]).status == 200
+    assert scenario.client().get("/keyed", "POST",
+                                 [("idempotency-key", "keys-still-have-room")]).status == 200
     scenario.clients.close()
     wait_until(lambda: scrape(scenario.sidecar).sum("outrider_http2_streams") <= 1)
     client = scenario.client()

@@ -338,7 +338,7 @@ class Nginx(Process):
     def command(self):
         self.port, self.old_port = free_port(), free_port()
         directories = "".join(f"{kind}_temp_path {kind};"
-                          for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+                              for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         (self.directory / "conf").write_text(f"""daemon off; master_process off; pid pid;
             error_log stderr; events {{}}
             http {{ access_log off; {directories} keepalive_requests 50;

@@ -11,7 +11,8 @@ bool only_added(std::string_view before, std::string_view after) {
     return kept == before.size();
 }
 
-std::string custom_config(const std::string& listen, const std::string& upstream, const std::string& rest = "") {
+std::string custom_config(const std::string& listen, const std::string& upstream,
+                          const std::string& rest = "") {
     return "[[listener]]\nname = 'in'\nlisten = '" + listen + "'\n[[cluster]]\nname = 'app'\nendpoints = ['" +
            upstream + "']\nhealth = {}\n[[route]]\nname = 'r'\nlistener = 'in'\ncluster = 'app'\n" + rest;
 }
@@ -335,10 +336,10 @@ TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
         EXPECT_TRUE(Output(text, memory).says("is executed twice")) << text;
     EXPECT_FALSE(Output(deployment(kNamedPort, "", "replicas: 1"), memory).says("twice"));
     const std::string log = "idempotency.store = 's'\n[store.s]\nkind = 'log'\npath = '/k'\n";
-    EXPECT_TRUE(
-        Output(deployment(kNamedPort, "", "replicas: 2") + config_map(custom_config("[::]:81", "[::1]:80", log)),
-               {.config = "own"})
-            .says("its own key store, named `s`"));
+    EXPECT_TRUE(Output(deployment(kNamedPort, "", "replicas: 2") +
+                           config_map(custom_config("[::]:81", "[::1]:80", log)),
+                       {.config = "own"})
+                    .says("its own key store, named `s`"));
 }
 
 TEST(InjectAgain, KeepsEarlierOptionsUnlessNewOnesReplaceThem) {
@@ -446,17 +447,19 @@ TEST(InjectConfig, MountsTheConfigMapAndSaysWhatAnUnknownFileMustDo) {
 
 TEST(InjectConfig, AnEndpointAtTheWildcardAddressIsTheApplication) {
     const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
-                         service("{ port: 8080 }") + config_map(custom_config("0.0.0.0:7000", "0.0.0.0:8080", "")),
+                         service("{ port: 8080 }") +
+                         config_map(custom_config("0.0.0.0:7000", "0.0.0.0:8080", "")),
                      {.config = "own"});
     EXPECT_VALUE(out.sidecar()["ports"], "[{ name: http, containerPort: 7000 }]");
     EXPECT_EQ(out.target(), "http");
 }
 
 TEST(InjectConfig, TakesBothPortsAndTheDrainFromTheFile) {
-    const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
-                         service("{ port: 8080 }") +
-                         config_map(custom_config("0.0.0.0:7000", "127.0.0.1:8080", "[drain]\ndelay = '20s'\n")),
-                     {.config = "own"});
+    const Output out(
+        deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
+            service("{ port: 8080 }") +
+            config_map(custom_config("0.0.0.0:7000", "127.0.0.1:8080", "[drain]\ndelay = '20s'\n")),
+        {.config = "own"});
     EXPECT_VALUE(out.sidecar()["ports"], "[{ name: http, containerPort: 7000 }]");
     EXPECT_EQ(out.variable("OUTRIDER_PORT")["value"], "7000");
     EXPECT_EQ(out.target(), "http");

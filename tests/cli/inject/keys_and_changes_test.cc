@@ -203,7 +203,8 @@ TEST(InjectExactlyOnce, ExactlyOnceAppliesOnlyWhereARouteOverlapsThePath) {
         {"match.methods = ['GET']", "api exactly-once-1=/a/{id}/pay app"},
         {"match.path = '/a/{id}/pay/later'", "api exactly-once-1=/a/{id}/pay app"}};
     for (const auto& [match, expected] : cases)
-        EXPECT_EQ(exactly_once_of(Output(shop(), changing(api_route(match), fencing({"/a/{id}/pay"})))), expected);
+        EXPECT_EQ(exactly_once_of(Output(shop(), changing(api_route(match), fencing({"/a/{id}/pay"})))),
+                  expected);
 }
 
 TEST(InjectExactlyOnce, PathNeedsItsOwnRouteIfItsRouteCannotBeExactlyOnce) {

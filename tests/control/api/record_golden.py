@@ -285,7 +285,8 @@ def record(etcd):
     with tempfile.TemporaryDirectory() as directory:
         urls = [f"http://127.0.0.1:{port}" for port in (client, peer)]
         server = subprocess.Popen(
-            [etcd, "--data-dir", directory, "--listen-client-urls", urls[0], "--advertise-client-urls", urls[0],
+            [etcd, "--data-dir", directory, "--listen-client-urls", urls[0], "--advertise-client-urls",
+             urls[0],
              "--listen-peer-urls", urls[1], "--initial-advertise-peer-urls", urls[1], "--initial-cluster",
              f"default={urls[1]}"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         try:

@@ -67,7 +67,7 @@ Duration abort_after(Handover kind, Duration responds_for, Duration key_for, Dur
             .has_writes = true,
             .abort_leaves_unknown_key = time <= key_for};
         const RequestWait::WriteGrace write_grace{.check_interval = interval,
-                                             .nobody_may_lead = time <= alone_for};
+                                                  .nobody_may_lead = time <= alone_for};
         const Duration limit = wait.limit_for(kind, {.drain_timeout = 25s}, requests, write_grace, t0 + time);
         if (wait.step(t0 + time, limit) == Step::kAbort) return time;
     }

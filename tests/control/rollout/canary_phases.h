@@ -122,8 +122,9 @@ inline Outcome canary_phase(const Pattern& pattern, const Conditions& setup = {}
             one.totals.layout =
                 canary && second >= 0 && setup.new_routes ? setup.new_routes : setup.old_routes;
             const Meter::Role role =
-                second < 0 ? Meter::Role{}
-                           : Meter::Role{.voted = 17, .canary_phase = 17, .canary = canary, .lists_routes = lists};
+                second < 0
+                    ? Meter::Role{}
+                    : Meter::Role{.voted = 17, .canary_phase = 17, .canary = canary, .lists_routes = lists};
             if (due || second <= 0) one.meter.observe(now, one.totals, one.alerts, role);
             if (due) reports[std::to_string(one.index)] = one.meter.counts();
         }
@@ -136,4 +137,4 @@ inline Outcome canary_phase(const Pattern& pattern, const Conditions& setup = {}
     return {};
 }
 
-}  // namespace outrider::rollout::trials
+}  // namespace outrider::rollout::canary_phases

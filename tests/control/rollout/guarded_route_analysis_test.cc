@@ -5,12 +5,12 @@
 namespace outrider::rollout::guarded_judge_test {
 namespace {
 
-using testing::ElementsAre;
-using testing::HasSubstr;
+using canary_phases::canary_phase;
 using canary_phases::key_of;
 using canary_phases::Pattern;
 using canary_phases::Sidecar;
-using canary_phases::canary_phase;
+using testing::ElementsAre;
+using testing::HasSubstr;
 
 constexpr RouteId kOpen = 1;
 constexpr RouteId kPay = 2;
@@ -26,8 +26,8 @@ std::shared_ptr<RouteLayout> guarding(const std::vector<RouteId>& routes = {kPay
     return layout;
 }
 
-// Sidecar 0 is the leader, and gets all payments. `before` and `in_canary_phase` are the fractions that get `status`
-// under the old and the new version.
+// Sidecar 0 is the leader, and gets all payments. `before` and `in_canary_phase` are the fractions that get
+// `status` under the old and the new version.
 Pattern payments(double before, double in_canary_phase, int status) {
     return [=](Sidecar& one) {
         one.send(kOpen, 20);
@@ -84,7 +84,8 @@ TEST(GuardedRouteAnalysis, RollsBackAVersionThatTakesTheLeaderOutOfItsBalancer) 
         if (!one.tried) one.send(kOpen, 100);
         one.send(one.index == 0 ? kPay : kPayForwarded, 5);
     };
-    EXPECT_THAT(canary_phase(pattern, {.lead = 60, .old_routes = guarding()}).reason, HasSubstr("below one fifth"));
+    EXPECT_THAT(canary_phase(pattern, {.lead = 60, .old_routes = guarding()}).reason,
+                HasSubstr("below one fifth"));
 }
 
 TEST(GuardedRouteAnalysis, IsNotHeldUpByAnIdleRouteOrByStrayRequests) {
@@ -104,8 +105,8 @@ TEST(GuardedRouteAnalysis, DistinguishesMovedRejectionsFromNewOnes) {
             one.send(kPay, 20, 0.1, 402);
             one.send(one.tried ? kRefund : kPay, 5, one.tried || rejected_before ? 1 : 0, 404);
         };
-        const auto outcome =
-            canary_phase(pattern, {.lead = 60, .old_routes = guarding(), .new_routes = guarding({kRefund, kPay})});
+        const auto outcome = canary_phase(
+            pattern, {.lead = 60, .old_routes = guarding(), .new_routes = guarding({kRefund, kPay})});
         EXPECT_EQ(outcome.committed(), rejected_before) << outcome.reason;
     }
 }

@@ -114,8 +114,10 @@ TEST(Meter, AlertFixedByACanaryPhaseDoesNotMaskTheNextOne) {
     meter.observe(kStart, {}, alerts, {});
     meter.observe(kStart + 1s, {}, {}, kCanary);
     meter.observe(kStart + 2s, {}, {}, {});
-    meter.observe(kStart + 3s, {}, alerts, {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
-    meter.observe(kStart + 7s, {}, alerts, {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
+    meter.observe(kStart + 3s, {}, alerts,
+                  {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
+    meter.observe(kStart + 7s, {}, alerts,
+                  {.voted = 8, .canary_phase = 8, .canary = true, .lists_routes = true});
     EXPECT_EQ(meter.counts().new_alerts.size(), 1U);
 }
 

@@ -127,9 +127,9 @@ TEST(RouteAnalysis, ComparesALeadingCanaryWithItsPastBecauseTheOthersForwardToIt
     EXPECT_TRUE(canary_phase(pattern, {.old_routes = layout}).undone());
 }
 
-// Each sidecar gets 20 requests per second, with the failure bursts of canary_analysis_test.cc. Half of the requests go
-// to 20 routes. On all sidecars, every 50th route fails a third of its requests, and every 97th rejects all
-// of them.
+// Each sidecar gets 20 requests per second, with the failure bursts of canary_analysis_test.cc. Half of the
+// requests go to 20 routes. On all sidecars, every 50th route fails a third of its requests, and every 97th
+// rejects all of them.
 void many_routes(Sidecar& one) {
     const double failing = one.random->below(60) == 0 ? 0.5 : 0.001;
     for (int i = 0; i < 20; ++i) {
@@ -170,7 +170,8 @@ TEST(RouteAnalysis, FindsOneBrokenRouteAmongFifteenHundred) {
         one.send(777, one.every(15), one.tried ? 1 : 0);
     };
     for (const std::uint64_t seed : {1U, 2U})
-        EXPECT_THAT(canary_phase(pattern, setup_with_many_routes(seed)).reason, HasSubstr("the route r777 fails"));
+        EXPECT_THAT(canary_phase(pattern, setup_with_many_routes(seed)).reason,
+                    HasSubstr("the route r777 fails"));
 }
 
 TEST(Sample, ProbabilityMatchesFishersExactTest) {

@@ -187,11 +187,11 @@ TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
                        .endpoint = word,
                        .ready = true};
     const EndpointMark mark{.endpoint = word,
-                    .by = name,
-                    .avoid = true,
-                    .versions = std::vector<EndpointMark::Version>(kAuthorsMax, {kMax, kMax}),
-                    .until = Instant(kAvoidMax),
-                    .kept_until = Instant(kAvoidMax + 1h)};
+                            .by = name,
+                            .avoid = true,
+                            .versions = std::vector<EndpointMark::Version>(kAuthorsMax, {kMax, kMax}),
+                            .until = Instant(kAvoidMax),
+                            .kept_until = Instant(kAvoidMax + 1h)};
     EXPECT_LE(encode({.members = {large}}, {}).size(), bytes_max(large));
     EXPECT_LE(encode({.marks = {mark}}, {}).size(), bytes_max(mark));
     EXPECT_LE(kEnvelopeBytesMax + std::max(bytes_max(large), bytes_max(mark)), kDatagramBytesMax);

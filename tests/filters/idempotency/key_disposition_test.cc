@@ -89,7 +89,8 @@ TEST(KeyDisposition, BatchWideErrorIsNeverStoredUnderAClientKey) {
     for (const Case& one : all_cases())
         ASSERT_FALSE(one.response.shared_error && one.policy != kContent && one.is(State::kDone))
             << one.text();
-    EXPECT_EQ(disposition_of(kHead, {.status = 429, .not_executed = true, .shared_error = true}, kAtMostOnce)->state,
+    EXPECT_EQ(disposition_of(kHead, {.status = 429, .not_executed = true, .shared_error = true}, kAtMostOnce)
+                  ->state,
               State::kFreed);
 }
 
@@ -104,14 +105,16 @@ TEST(KeyDisposition, EachEndDecidesAndOnlyStreamsAreClosed) {
 
 TEST(KeyDisposition, ARedirectBindsOnlyItsOwnCredentialsIfAMarkCanOverruleThat) {
     EXPECT_TRUE(disposition_of(kEnd, {.status = 302}, kExactlyOnce)->rejected);
-    EXPECT_EQ(disposition_of(kEnd, {.status = 302}, kAtMostOnce),
-              (KeyDisposition{.state = State::kDone, .replay = KeyDisposition::Replay::kResponse, .status = 302}));
+    EXPECT_EQ(
+        disposition_of(kEnd, {.status = 302}, kAtMostOnce),
+        (KeyDisposition{.state = State::kDone, .replay = KeyDisposition::Replay::kResponse, .status = 302}));
 }
 
 TEST(KeyDisposition, ServerErrorFollowsThePolicyTable) {
     for (const KeyPolicy policy : kPolicies) {
         // Request::not_executed() is true for each error of a webhook.
-        const State state = disposition_of(kEnd, {.status = 500, .not_executed = policy == kWebhook}, policy)->state;
+        const State state =
+            disposition_of(kEnd, {.status = 500, .not_executed = policy == kWebhook}, policy)->state;
         EXPECT_EQ(state == State::kFreed, rules_of(policy).on_server_error == PolicyRules::kFreeKey);
         EXPECT_EQ(state == State::kUnknown, rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown);
     }

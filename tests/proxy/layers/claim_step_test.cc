@@ -26,7 +26,8 @@ TEST(ClaimStep, AnUnknownOutcomeBlamesTheMarkOnlyOnExactlyOnceRoutes) {
 }
 
 TEST(ClaimStep, OnlyASettingForwardsARequestWithoutItsStore) {
-    for (const KeyPolicy policy : {kAtMostOnce, kReexecute, kExactlyOnce, kDeduplicated, kWebhook, kContent}) {
+    for (const KeyPolicy policy :
+         {kAtMostOnce, kReexecute, kExactlyOnce, kDeduplicated, kWebhook, kContent}) {
         for (const auto setting : {config::OnStoreError::kReject, config::OnStoreError::kForward}) {
             const ClaimStep step = step_after_claim(idempotency::StoreFailed{}, policy, setting, {});
             EXPECT_EQ(std::holds_alternative<ForwardUnprotected>(step),

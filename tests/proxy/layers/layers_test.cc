@@ -81,7 +81,7 @@ ResponseHandle Upstream::handle(const Ref<Request>& request, ResponseSink& sink)
 class Store final : public idempotency::StoreClient {
   public:
     void claim(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
-                const idempotency::IdempotencyPolicy&, Instant) override {
+               const idempotency::IdempotencyPolicy&, Instant) override {
         open_.push_back({.claimant = &claimant, .key = request.key.hex(), .settles = false, .report = {}});
     }
     void cancel_request(idempotency::Claimant&) override {}

@@ -23,8 +23,10 @@ TEST(RequestPolicy, ADeduplicatingUpstreamCountsOnlyWithReexecute) {
         const KeyTraits key{.deduplicated = deduplicated};
         EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest), "POST", key), kAtMostOnce);
         EXPECT_EQ(key_policy_of(route_with(KeyMode::kWebhook), "POST", key), kWebhook);
-        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kExactlyOnce), "POST", key), kExactlyOnce);
-        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kExactlyOnce), "PUT", key), kAtMostOnce);
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kExactlyOnce), "POST", key),
+                  kExactlyOnce);
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kExactlyOnce), "PUT", key),
+                  kAtMostOnce);
         EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kReexecute), "POST", key),
                   deduplicated ? kDeduplicated : kReexecute);
     }

@@ -123,7 +123,8 @@ class SpeedModel {
     }
 
     void handle(const JobRef& job) {
-        cpu_free_at_ = std::max(cpu_free_at_, now_) + uniform(scenario.cpu / 2, scenario.cpu * 3 / 2, random_);
+        cpu_free_at_ =
+            std::max(cpu_free_at_, now_) + uniform(scenario.cpu / 2, scenario.cpu * 3 / 2, random_);
         const double wait = nanos_of(scenario.wait) * std::pow(scenario.spread, 2 * random_.unit() - 1);
         after(cpu_free_at_ - now_ + duration_of_nanos(wait), [this, job] {
             job->handled = true;

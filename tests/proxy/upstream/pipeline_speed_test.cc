@@ -11,11 +11,11 @@ using namespace std::chrono_literals;
 
 TEST(PipelineSpeed, WaitingHandlersAreAsFastAsPooledAfterTwoSeconds) {
     const SpeedScenario scenarios[] = {{.wait = 20ms},
-                                 {.clients = 3, .wait = 20ms},
-                                 {.clients = 128, .wait = 20ms},
-                                 {.clients = 500, .think = 1s, .wait = 20ms},
-                                 {.wait = 20ms, .round_trip = 20ms},
-                                 {.wait = 20ms, .freeze = 100ms}};
+                                       {.clients = 3, .wait = 20ms},
+                                       {.clients = 128, .wait = 20ms},
+                                       {.clients = 500, .think = 1s, .wait = 20ms},
+                                       {.wait = 20ms, .round_trip = 20ms},
+                                       {.wait = 20ms, .freeze = 100ms}};
     for (std::size_t i = 0; i < std::size(scenarios); ++i) {
         SpeedScenario pooled = scenarios[i];
         pooled.only_pooled = true;
@@ -28,12 +28,12 @@ TEST(PipelineSpeed, WaitingHandlersAreAsFastAsPooledAfterTwoSeconds) {
 
 TEST(PipelineSpeed, FastDistantConcurrentAndBusyServersStayPipelined) {
     const SpeedScenario scenarios[] = {{.freeze = 50ms},
-                                 {.round_trip = 20ms},
-                                 {.clients = 3, .round_trip = 20ms},
-                                 {.clients = 200, .think = 100ms, .round_trip = 20ms, .freeze = 50ms},
-                                 {.concurrent = true, .wait = 20ms},
-                                 {.cpu = 2ms},
-                                 {.clients = 128, .cpu = 300us}};
+                                       {.round_trip = 20ms},
+                                       {.clients = 3, .round_trip = 20ms},
+                                       {.clients = 200, .think = 100ms, .round_trip = 20ms, .freeze = 50ms},
+                                       {.concurrent = true, .wait = 20ms},
+                                       {.cpu = 2ms},
+                                       {.clients = 128, .cpu = 300us}};
     for (std::size_t i = 0; i < std::size(scenarios); ++i) {
         SpeedModel model(scenarios[i], i);
         EXPECT_GE(model.run(5s).pipelined_share, 0.9) << "scene " << i;

@@ -18,7 +18,7 @@ class KeyStore::Connection final : public idempotency::StoreClient {
     Connection(KeyStore& store, uv::Loop& loop, std::uint32_t id) : store_(store), loop_(loop), id_(id) {}
 
     void claim(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
-                const idempotency::IdempotencyPolicy& policy, Instant arrived) override {
+               const idempotency::IdempotencyPolicy& policy, Instant arrived) override {
         store_.submit({new_ticket(claimant),
                        idempotency::ClaimCommand{request, policy, {store_.world_.dice().next()}, arrived}});
     }

@@ -48,8 +48,8 @@ bool replaces_rejection(const ArchivedKey& entry, const ArchivedKey& other) {
 
 }  // namespace
 
-std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
-                                               bool key_in_table) {
+std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request,
+                                               const IdempotencyPolicy& policy, bool key_in_table) {
     const auto unreadable = [&](const Error& error) -> ClaimResult {
         // The index shows that there was an earlier request, but its outcome is lost. UnknownReason has no
         // value for damage, so kRestart is used instead.

@@ -124,8 +124,7 @@ void Archiver::gather_packs() {
     while (!records.empty() && new_packs_.size() < std::min(kPacksAtOnce, archive_.room_for_packs())) {
         const DoneRecord& first = *std::ranges::min_element(records, {}, expiry_of);
         const std::int64_t ttl = expiry_of(first) - first.stored.claimed.unix_micros;
-        const std::int64_t end =
-            expiry_of(first) + std::max(ttl / kPacksPerTtl, kExpirySpreadMinMicros);
+        const std::int64_t end = expiry_of(first) + std::max(ttl / kPacksPerTtl, kExpirySpreadMinMicros);
 
         const auto later = std::partition(records.begin(), records.end(),
                                           [&](const DoneRecord& record) { return expiry_of(record) <= end; });

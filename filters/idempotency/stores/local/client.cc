@@ -19,7 +19,7 @@ LocalClient::~LocalClient() {
 }
 
 void LocalClient::claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
-                         Instant arrived) {
+                        Instant arrived) {
     const bool full = outstanding_ >= store_.commands_max_;
     const Ticket ticket = take_slot(claimant, request.key);
     if (full || store_.stalled(loop_.now())) {

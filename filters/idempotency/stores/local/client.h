@@ -32,7 +32,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
 
     // StoreClient (../store.h) describes these functions.
     void claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
-                Instant arrived) override;
+               Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
 

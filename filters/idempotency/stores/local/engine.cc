@@ -108,7 +108,8 @@ Result<std::unique_ptr<LocalEngine>> LocalEngine::open(const config::StoreSettin
 void LocalEngine::make_rounds() {
     LocalRounds::AskArchive ask_archive;
     if (settings_.kind == config::StoreKind::kLog) {
-        ask_archive = [this](const ClaimRequest& claim_request, const IdempotencyPolicy& policy, bool key_in_table) {
+        ask_archive = [this](const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
+                             bool key_in_table) {
             return archive_->result_for(claim_request, policy, key_in_table);
         };
     }

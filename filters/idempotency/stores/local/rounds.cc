@@ -103,9 +103,9 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     command.policy.lease = command.policy.attempt;
     command.request.saw_in_flight = parked_since.has_value();
     ClaimRequest claim_request{.request = std::move(command.request),
-                    .token = command.token,
-                    .arrived = command.arrived,
-                    .now = now_};
+                               .token = command.token,
+                               .arrived = command.arrived,
+                               .now = now_};
 
     std::optional<ClaimResult> archived = archived_result(claim_request, command.policy);
     if (archived) {
@@ -120,10 +120,12 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
         invalidate(*claim_request.request.end_user, claim_request.request.key);
 
     // StoreFull means that memory is full only if the archiver was not the one to reject the claim.
-    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(claim_request.request);
+    if (std::holds_alternative<StoreFull>(effects.result))
+        memory_full_ = table_.accepts(claim_request.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
-        claims_.push_back({.key = claim_request.request.key, .owner = forward->owner, .reply = replies_.size()});
+        claims_.push_back(
+            {.key = claim_request.request.key, .owner = forward->owner, .reply = replies_.size()});
         write(*effects.persist, forward->owner.generation);
         record_infos_.back().is_claim = true;
     }

@@ -252,7 +252,8 @@ class LocalRounds {
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
 
     // Asks the archive about each request that the table might forward. A person's key is never archived.
-    std::optional<ClaimResult> archived_result(const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
+    std::optional<ClaimResult> archived_result(const ClaimRequest& claim_request,
+                                               const IdempotencyPolicy& policy);
 
     void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);

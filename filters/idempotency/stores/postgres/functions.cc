@@ -141,11 +141,13 @@ KeyView view_of(const Row& row) {
 
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
-    // With kExactlyOnce, a claim needs no flush. If a crash loses the claim, the service's call of outrider.mark()
-    // fails, and so does its transaction. If that transaction commits, it flushes the claim too.
+    // With kExactlyOnce, a claim needs no flush. If a crash loses the claim, the service's call of
+    // outrider.mark() fails, and so does its transaction. If that transaction commits, it flushes the claim
+    // too.
     const bool exactly_once = claim.policy.on_lost_owner == OnLostOwner::kExactlyOnce;
-    Statement statement = exactly_once ? Statement(kClaimExactlyOnceSql, Flush::kNo)
-                                 : Statement(request.end_user ? kClaimContentSql : kClaimSql, Flush::kYes);
+    Statement statement = exactly_once
+                              ? Statement(kClaimExactlyOnceSql, Flush::kNo)
+                              : Statement(request.end_user ? kClaimContentSql : kClaimSql, Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
@@ -207,8 +209,9 @@ Statement call_settle(const Settlement& settlement) {
     const auto* const completed = std::get_if<Completed>(&settlement.report);
     const Completion completion = completed != nullptr ? completed->completion : Completion{};
 
-    Statement statement = policy.on_lost_owner == OnLostOwner::kExactlyOnce ? Statement(kSettleExactlyOnceSql)
-                                                                      : Statement(kSettleSql, Flush::kYes);
+    Statement statement = policy.on_lost_owner == OnLostOwner::kExactlyOnce
+                              ? Statement(kSettleExactlyOnceSql)
+                              : Statement(kSettleSql, Flush::kYes);
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)
         .bigint(settlement.generation.value);
@@ -221,13 +224,12 @@ Statement call_settle(const Settlement& settlement) {
     statement.boolean(completion.rejected).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
 
-    const Duration ttl_left = policy.ttl_from_response
-                                     ? policy.ttl
-                                     : std::max(policy.ttl, policy.attempt) - settlement.age;
+    const Duration ttl_left =
+        policy.ttl_from_response ? policy.ttl : std::max(policy.ttl, policy.attempt) - settlement.age;
     // With content-based deduplication, on_unknown is NULL, which keeps the server from restoring a lost
     // claim.
     statement.optional_bytes(request.end_user ? std::nullopt
-                                            : std::optional(sql_name_of(policy.on_lost_owner)));
+                                              : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(ttl_left).about(request.label.key);
     return statement;
 }

@@ -208,7 +208,9 @@ void RedisRouter::refresh_through(RedisLink& link, const std::function<void()>& 
 // Sends the slots of dead masters through the entry link. Without a slot table, only a redirect can name a
 // master's successor.
 void RedisRouter::forget_dead_owners() {
-    const auto is_dead = [](const RedisLink* owner) { return owner->connect_result_known() && !owner->ready(); };
+    const auto is_dead = [](const RedisLink* owner) {
+        return owner->connect_result_known() && !owner->ready();
+    };
     std::ranges::replace_if(owners_, is_dead, entry_.get());
     find_shards();
 }

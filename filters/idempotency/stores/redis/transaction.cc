@@ -195,7 +195,8 @@ RedisTransaction::Step RedisTransaction::decide() {
 
 RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
-    const ClaimRequest claim_request{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
+    const ClaimRequest claim_request{
+        .request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
     if (end_user()) {
         // The `person` entry names the claim of that user's latest write.
         key_.invalidated = entries_[kOperation].found != std::to_string(key_.owner.token.value);
@@ -215,7 +216,8 @@ RedisTransaction::Step RedisTransaction::claim() {
 
     // A correction starts at the first generation, because claimed_key() takes any other for a re-execution.
     if (key_is_absent() || (forwards && key_.rejected)) key_ = KeyState{};
-    const ClaimRequestStep step = idempotency::claim(key_, claim_request, policy, Generation{key_.owner.generation.value + 1});
+    const ClaimRequestStep step =
+        idempotency::claim(key_, claim_request, policy, Generation{key_.owner.generation.value + 1});
     if (step.write == Write::kNothing) return reply_to_duplicate(step.result, request.key, key_);
 
     expiry_.reset();
@@ -279,7 +281,7 @@ KeyState RedisTransaction::claimed_key() const {
     const Instant sent = kRedisNow - age_;
     KeyState key;
     idempotency::claim(key, {.request = request, .token = token, .arrived = sent, .now = sent}, policy,
-           std::max(input_.generation, kFirstExecution));
+                       std::max(input_.generation, kFirstExecution));
     key.reexecution = input_.generation > kFirstExecution;
     return key;
 }

@@ -63,7 +63,7 @@ void SharedClient::on_connection_lost() {
 // ---- Claims -----------------------------------------------------------------------------------------------
 
 void SharedClient::claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
-                          Instant arrived) {
+                         Instant arrived) {
     if (backend_ == nullptr) return;
 
     const auto pending = std::make_shared<PendingClaim>(
@@ -237,7 +237,8 @@ void SharedClient::resend_invalidations() {
             return;
         }
         // Move this user to the end of the line, so that a shard that is down does not hold up the others.
-        if (failed_invalidations_.size() < kFailedInvalidationsMax) failed_invalidations_.push_front(end_user);
+        if (failed_invalidations_.size() < kFailedInvalidationsMax)
+            failed_invalidations_.push_front(end_user);
         resend_invalidations_later();
     };
     if (!backend_->invalidate(end_user, on_result)) on_result(false);

@@ -51,7 +51,7 @@ class SharedClient final : public StoreClient,
     ~SharedClient() override;
 
     void claim(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
-                Instant arrived) override;
+               Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
     bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) override;

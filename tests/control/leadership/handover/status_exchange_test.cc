@@ -122,9 +122,10 @@ MemberStatus largest_status(std::size_t name_bytes, std::size_t others) {
         .reply = TransferReply{request, TransferReply::Stage::kRefused, std::string(kRefusalBytesMax, 'r')},
         .confirms = ~0ull,
         .knows_positions = true,
-        .succession_status =
-            SuccessionStatus{
-                .position = highest, .wants_to_lead = true, .paused = true, .heard = {kTokenMax, highest, highest}},
+        .succession_status = SuccessionStatus{.position = highest,
+                                              .wants_to_lead = true,
+                                              .paused = true,
+                                              .heard = {kTokenMax, highest, highest}},
         .reach = {.host = std::string(kHostBytesMax, 'h'),
                   .port = 65535,
                   .leader = std::string(kNameBytesMax, 'l'),
@@ -151,9 +152,9 @@ TEST(StatusWire, RejectsOutOfRangeValues) {
     MemberStatus status;
     const Position highest{kTokenMax, ~0ull};
     status.succession_status = {.position = highest,
-                       .wants_to_lead = true,
-                       .paused = true,
-                       .heard = {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
+                                .wants_to_lead = true,
+                                .paused = true,
+                                .heard = {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
     EXPECT_EQ(decode_status(encode(status)), status);
     ++status.succession_status->position->token;
     EXPECT_FALSE(decode_status(encode(status)));

@@ -305,9 +305,11 @@ TEST(Succession, SuccessorKeepsCampaigningWhenTheFormerLeaderWithdrawsItsStatus)
     const Position last{100, 1};
     const Instant now{100s};
     MemberStatuses others;
-    others["a"].succession_status = SuccessionStatus{.position = last, .paused = true, .heard = {100, last, {}}};
-    const Succession::Input input{
-        .others = others, .wants_to_lead = true, .reported = {.latest = last, .highest = last, .in_checks = true}};
+    others["a"].succession_status =
+        SuccessionStatus{.position = last, .paused = true, .heard = {100, last, {}}};
+    const Succession::Input input{.others = others,
+                                  .wants_to_lead = true,
+                                  .reported = {.latest = last, .highest = last, .in_checks = true}};
     EXPECT_TRUE(core.step(input, now).checks);
     core.on_checked(last, now);
     EXPECT_TRUE(core.step(input, now).may_campaign);

@@ -155,8 +155,9 @@ TEST(Transfers, UnfitTargetsAreRefusedBeforeAnyHandover) {
     EXPECT_TRUE(refusal("x", [](Group&) {
                 }).starts_with("this sidecar is not in contact with a member named x; known members: "));
     EXPECT_EQ(refusal("c", [](Group& g) { g["c"].frozen = true; }), "c is not responding");
-    EXPECT_TRUE(
-        refusal("c", [](Group& g) { g["c"].wants_to_lead = false; }).starts_with("c is not eligible to lead"));
+    EXPECT_TRUE(refusal("c", [](Group& g) {
+                    g["c"].wants_to_lead = false;
+                }).starts_with("c is not eligible to lead"));
     EXPECT_TRUE(refusal("c", [](Group& g) {
                     g["c"].transfers.set_failed(true);
                 }).starts_with("c is not eligible to lead"));

@@ -128,7 +128,8 @@ TEST(ClaimState, AtMostOneCallIsOutstandingAndNoneAtTheEnd) {
         const bool calls = Scenario{}.after(step.effect).call != Scenario::kNoCall;
         ASSERT_FALSE(calls && step.before_effect.call != Scenario::kNoCall) << step.path;
         ASSERT_FALSE(step.effect == kCancelClaim && step.to.call != Scenario::kFirstClaim) << step.path;
-        ASSERT_FALSE(step.to.state.phase == ClaimPhase::kDone && step.to.call != Scenario::kNoCall) << step.path;
+        ASSERT_FALSE(step.to.state.phase == ClaimPhase::kDone && step.to.call != Scenario::kNoCall)
+            << step.path;
     }
 }
 

@@ -113,7 +113,7 @@ class World {
         std::uint64_t number = 0;
         IdempotencyPolicy policy;
         Instant attempt_end{};                          // service may work until then
-        Instant ttl_end{};                           // no reexecution before then
+        Instant ttl_end{};                              // no reexecution before then
         std::map<std::uint64_t, std::string> recorded;  // by generation
         std::uint64_t told = 0;                         // highest durable generation clients saw
     };
@@ -200,9 +200,9 @@ class World {
         const Client& client = clients_.at(id);
         Key& key = keys_.at(client.key);
         const ClaimRequest claim_request{{client.key, client.fingerprint, client.key},
-                              {++last_token_},
-                              process_time(client.arrived),
-                              now()};
+                                         {++last_token_},
+                                         process_time(client.arrived),
+                                         now()};
         const KeyState* const before = table_->find(client.key);
         const bool rejected = before != nullptr && before->rejected && !before->expired(now());
         const bool corrects = rejected && before->fingerprint != client.fingerprint;

@@ -75,7 +75,8 @@ struct IdempotencyCase : testing::Test {
     Write written = Write::kNothing;
 
     std::string claim_since(Duration came, Duration now, std::uint8_t payload = 1) {
-        const ClaimRequest claim_request{{{}, digest_of(payload), {}}, {100 + ++arrivals}, t0 + came, t0 + now};
+        const ClaimRequest claim_request{
+            {{}, digest_of(payload), {}}, {100 + ++arrivals}, t0 + came, t0 + now};
         const bool forwards = would_forward(key, claim_request, policy);
         const ClaimRequestStep step = claim(key, claim_request, policy, {arrivals});
         const Forward* const forward = std::get_if<Forward>(&step.result);

@@ -113,7 +113,8 @@ TEST_F(LocalArchive, FloodOfUsersEvictsNoClientKey) {
 }
 
 TEST_F(LocalArchive, UserKeyCanBeSupersededAfterPacksAndRestarts) {
-    const KeyedRequest order{.key = digest(9000), .fingerprint = {}, .operation = {}, .end_user = digest(9001)};
+    const KeyedRequest order{
+        .key = digest(9000), .fingerprint = {}, .operation = {}, .end_user = digest(9001)};
     const Command other_write{.ticket = {}, .what = InvalidateCommand{.end_user = *order.end_user}};
     const auto executes = [&](bool invalidated_in_flight) {
         const Reply reply = ask(order);

@@ -259,7 +259,7 @@ TEST_F(LocalStoreTest, ExcessCommandsAreRefusedAndEachGetsOneReply) {
     run_.in_event([&] {
         for (std::size_t i = 0; i < askers.size(); ++i)
             client_->claim(askers[i], {digest(i % 5000), digest(99), digest(i % 5000)}, policy_,
-                            run_.loop().now());
+                           run_.loop().now());
     });
     ASSERT_TRUE(run_.until([&] {
         return std::all_of(askers.begin(), askers.end(),
@@ -355,8 +355,7 @@ class Hammer {
         void begin() {
             key_ = hammer_.random_.below(hammer_.executed_.size());
             hammer_.client_->claim(*this, {digest(key_), digest(99), digest(key_)},
-                                    {.ttl = 1h, .attempt = 10min, .wait_timeout = 5min},
-                                    hammer_.loop_.now());
+                                   {.ttl = 1h, .attempt = 10min, .wait_timeout = 5min}, hammer_.loop_.now());
             if (hammer_.random_.below(20) == 0) hammer_.client_->cancel_request(*this);
         }
         void on_claim_result(const ClaimResult& result) override {

@@ -115,7 +115,7 @@ class Worker {
     }
 
     void claim(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
-                const std::string& fingerprint = "f") {
+               const std::string& fingerprint = "f") {
         run.in_event([&] {
             call.inside = true;
             client->claim(call, request_of(key, fingerprint), policy, run.loop().now());
