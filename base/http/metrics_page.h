@@ -1,7 +1,7 @@
 // Renders the body of GET /metrics once for all the scrapes that one poll of the loop has found.
 //
 // With many routes a rendering takes milliseconds, and anyone who can reach the status port may ask for it.
-// Sharing the page loses no counts, because each of these scrapes had arrived before the rendering began. A
+// Sharing the page loses no counts, because each of these clients was sending before the rendering began. A
 // cache with a lifetime would miss requests that were answered before the scrape was sent.
 #pragma once
 

@@ -9,9 +9,8 @@
 //     it reaches the front
 //   * a client that does not read its responses has few requests in flight (ServerLimits::pipelined_first)
 //   * requests after an unsafe one do not start before its response is complete (RFC 9112 section 9.3.2)
-//   * pipelined requests start only within the connection's share of a turn (base/uv/fair_share.h). The
-//   others
-//     are postponed, and the connection is not idle meanwhile
+//   * pipelined requests start only within the connection's share of a turn (base/uv/fair_share.h).
+//     The others are postponed, and the connection is not idle meanwhile
 //   * finish() before the request's end closes the connection; the rest is never parsed as a request
 //   * the connection is closed if the client is too slow to send headers, send a body or read (ServerLimits)
 #pragma once

@@ -146,7 +146,8 @@ def test_a_watch_sees_every_change_once_and_in_order(control_plane):
         stream.close()
     with control_plane.nodes[1].stream("/watch",
                                        {"create_request": {"key": text("w/"), "range_end": text("w0"),
-                                                           "start_revision": str(min(created) + 1)}}) as again:
+                                                           "start_revision": str(min(created) + 1)}},
+                                       ) as again:
         again.next()
         assert [raw(event["kv"]["value"]) for event in again.events(30)] == [b"%d" % i for i in range(30)]
 

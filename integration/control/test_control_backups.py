@@ -1,5 +1,7 @@
-"""Backups and restores of a control plane under failures. test_control_plane_guides.py follows the guides' own
-text."""
+"""Backups and restores of a control plane under failures.
+
+test_control_plane_guides.py follows the guides' own text.
+"""
 import contextlib
 import json
 import pathlib

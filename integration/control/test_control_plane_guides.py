@@ -1,6 +1,7 @@
 """Follows docs/guides/control-plane*.md as they are written, with their own addresses, ports and paths.
 
-Each machine has its own network, /var/lib and /run. kubernetes/test_control_plane_repairs.py has the other sections.
+Each machine has its own network, /var/lib and /run. kubernetes/test_control_plane_repairs.py has the
+other sections.
 """
 import contextlib
 import os

@@ -291,6 +291,6 @@ def test_ctl_reports_each_write_as_done_while_leaders_are_killed():
         for writer, count in enumerate(writers):
             assert version(control_plane.leader(), f"ctl/{writer}") == count.result()
         assert control_plane.leader().metric("outrider_control_sessions") <= 8, \
-        "they are closed, but for those whose leader died"
+            "they are closed, but for those whose leader died"
     finally:
         control_plane.stop()

@@ -119,7 +119,7 @@ def test_a_sidecar_writes_only_its_services_keys():
     services = {"shop": [WEB.name, LEDGER.name], "shop0": [bank.name]}
     with running(ControlPlane(1, TlsNode, tls="mutual", operators=[ADMIN.name],
                               services=services)) as control_plane, \
-    app() as upstream:
+            app() as upstream:
         one = control_plane.nodes[0]
         with sidecar_of("shop") as honest, sidecar_of("shop0") as impostor:
             wait_until(lambda: honest.admin("/leader/shop").status == 200

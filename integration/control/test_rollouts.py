@@ -502,7 +502,7 @@ def test_new_names_are_looked_up_before_the_switch(scale, tmp_path):
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n")
     namespace = namespace_or_skip(files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
     with namespace.entered(), DnsServer({("app.test", "A"): (60, ["127.0.0.1"])}) as dns, \
-    Service(KINDS["outrider"](1), size=scale.size) as service:
+            Service(KINDS["outrider"](1), size=scale.size) as service:
         app, slow, sidecar = service.new("app", says("app"),
                                          "app"), service.new("slow"), service.new("ledger-0")
         slow.prefix = sidecar.prefix = namespace.prefix

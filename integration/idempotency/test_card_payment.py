@@ -15,7 +15,8 @@ from harness.clock import DEADLINE
 from harness.idempotency.keyed import post_bytes
 from harness.idempotency.postgres import MISSING, Postgres, standby_of
 from harness.payments.audit import audit
-from harness.payments.frameworks import JSON, ExactlyOnceSidecar, FrameworkShop, create_tables, pay_under_kills
+from harness.payments.frameworks import (JSON, ExactlyOnceSidecar, FrameworkShop, create_tables,
+                                         pay_under_kills)
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),

@@ -35,8 +35,8 @@ def test_the_leaders_claim_reaches_its_service_through_any_member():
     with Postgres() as postgres:
         group = Group(kind=Marking)
         for sidecar in group.sidecars:
-            exactly_once = 'idempotency = { store = "db", namespace = "ledger", on_unknown = "exactly-once" }\n'
-            sidecar.body = (sidecar.body.replace("leader_guard", exactly_once + "leader_guard")
+            setting = 'idempotency = { store = "db", namespace = "ledger", on_unknown = "exactly-once" }\n'
+            sidecar.body = (sidecar.body.replace("leader_guard", setting + "leader_guard")
                             + toml_table("[store.db]", {"kind": "postgres", "url": postgres.url()}))
         with group:
             group.leader()

@@ -21,7 +21,8 @@ def of(account):
 
 @contextlib.contextmanager
 def partitioned(kind, **idempotency):
-    with KINDS["outrider"]() as control_plane, StoreKind(kind) as store, ScriptedUpstream(tells_account) as app:
+    with KINDS["outrider"]() as control_plane, StoreKind(kind) as store, \
+            ScriptedUpstream(tells_account) as app:
         group = {"secret": SECRET, "backend": "control", "hold": "20s", "partitions": 2,
                  "partition_by": "header:X-Ledger"}
         body = (toml_table("[control]", {"endpoints": control_plane.endpoints.split(",")})

@@ -85,7 +85,8 @@ class World:
     """The nodes, and the record of their unexpected exits."""
 
     def __init__(self, faults, seed):
-        kind = RelayedControlPlane if "partition" in faults else LinkedControlPlane if "link" in faults else ControlPlane
+        kind = (RelayedControlPlane if "partition" in faults
+                else LinkedControlPlane if "link" in faults else ControlPlane)
         self.control_plane = kind(3, kind=Node, snapshot_entries=300, segment_bytes="1MiB")
         self.nodes = self.control_plane.nodes
         if set(faults) & set(ON_DISK):

@@ -154,7 +154,12 @@ def test_a_rapid_reset_attack_drains_and_closes_the_connection(scenario, how):
                 client.exactly_once()
             client.until(lambda: client.goaways)
             assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
-            wait_until(lambda: not client.send(reset_requests(client, 1000, RESETS[how])), 20, "the close")
+            # A request starts if a read ends before its reset, so each write must fit into one read.
+            for _ in range(40):
+                pongs = client.pongs
+                client.send(reset_requests(client, 100, RESETS[how]) + PING)
+                client.until(lambda: client.pongs > pongs or client.closed)
+            assert client.closed
             assert client.end() == ENHANCE_YOUR_CALM
     assert scenario.saw("resets") and scenario.counted("outrider_upstream_attempts_total") == 0
 
@@ -317,7 +322,7 @@ def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
                 client.send(f.headers(stream, bomb(8)))
                 client.until(lambda: len(client.streams[stream].body) == 59999)
         assert 0 < scrape(sidecar).sum("process_resident_memory_bytes") - before < 25e6, \
-        "bodies are 90 MB, heads 48 MB"
+            "bodies are 90 MB, heads 48 MB"
 
 
 @pytest.mark.needs("namespaces")

@@ -155,20 +155,25 @@ def test_responses_that_their_client_cannot_take_end_unread(start, stack, pages,
 @pytest.mark.realtime
 def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
         start, stack, pages, tmp_path):
-    """Without the unread responses, the budget would have room for the whole flood."""
+    """Without the unread responses, the budget would have room for the whole flood.
+
+    The flood has two connections. If the first uses up its share of the turn, enough time has passed for the
+    worker to measure the responses before it starts the requests of the second.
+    """
     sidecar = start(prefix=memory_limit(tmp_path, 8))
-    flood, customer = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
-    _, upstreams = request_pages(stack, pages, flood, 150)
+    *floods, customer = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(3))
+    upstreams = [upstream for flood in floods for upstream in request_pages(stack, pages, flood, 75)[1]]
     request_pages(stack, pages, customer, 1)
-    ids = [flood.new_id() for _ in range(350)]
     with in_one_turn(sidecar):
-        flood.send(b"".join(f.headers(one, f.head("/page")) for one in ids))
+        for flood in floods:
+            flood.send(b"".join(f.headers(flood.new_id(), f.head("/page")) for _ in range(175)))
         payment = customer.request("/pay", "POST", [("idempotency-key", "k")])
         for upstream in upstreams:
             upstream.sendall(PAGE)
     assert customer.response(payment).status == 200
-    flood.exactly_once()
-    assert any(flood.streams[one].reset == f.REFUSED_STREAM for one in ids)
+    for flood in floods:
+        flood.fence()
+    assert any(stream.reset == f.REFUSED_STREAM for flood in floods for stream in flood.streams.values())
 
 
 @pytest.mark.needs("namespaces")

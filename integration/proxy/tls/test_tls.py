@@ -225,7 +225,7 @@ def test_an_endpoint_with_a_wrong_certificate_costs_no_request(health):
     keys = ({"health": {"kind": health, "interval": "2s", "timeout": "2s", "unhealthy_after": 1}}
             if health else {})
     with TlsUpstream() as good, TlsUpstream(WEB) as bad, \
-    outbound(bad.port, good.port, balance="round-robin", **keys) as sidecar:
+            outbound(bad.port, good.port, balance="round-robin", **keys) as sidecar:
         assert [sidecar.get(method="POST", body=b"x").status for _ in range(6)] == [200] * 6
         assert bad.names and not bad.heads
         if health:
@@ -251,7 +251,7 @@ def test_a_fin_without_close_notify_cuts_only_a_body_that_ends_with_it(length, n
         exchange.connection.close()
 
     with TlsUpstream(script=respond) as upstream, outbound(upstream.port) as sidecar, \
-    RawClient(sidecar.port, receive_buffer=32768) as client:
+            RawClient(sidecar.port, receive_buffer=32768) as client:
         if whole:
             assert ask(client).body == body
         else:
@@ -365,7 +365,7 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
         renewed.reload()
         outer.reload(to(inner.port, tls="mutual"))
         with TlsClient(server.port, brief) as idle, TlsClient(server.port, brief) as busy, \
-        TlsClient(server.port, brief) as sly:
+                TlsClient(server.port, brief) as sly:
             assert ask(idle).status == ask(sly).status == 200
             wait_until(lambda: outer.get().status == 200 and inner.handshakes("ok"))
             sly.send(request_bytes("/expired")[:-1])
@@ -402,8 +402,8 @@ def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(
         return to(inner.port, tls="mutual", protocol=protocol, server_name=name, connect_timeout="10s")
 
     with TlsSidecar(to(server.upstream.port), workers=2) as inner, \
-    TlsSidecar(settings(LEDGER.name), workers=2) as outer, \
-    concurrent.futures.ThreadPoolExecutor(3) as pool:
+            TlsSidecar(settings(LEDGER.name), workers=2) as outer, \
+            concurrent.futures.ThreadPoolExecutor(3) as pool:
         def renew():
             for sidecar in (inner, outer):
                 sidecar.mount(ROOT.issue(LEDGER.name, "ledger.internal", lasts=rng.choice([5, 6])))
