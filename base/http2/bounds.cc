@@ -53,7 +53,8 @@ std::size_t FrameMonitor::step_size(std::string_view bytes) const {
         // starting.
         if (header[3] == NGHTTP2_HEADERS) {
             const std::uint32_t id = big_endian(header + 5);
-            if (std::exchange(previous_id, id) != id) ++streams;
+            if (id != previous_id) ++streams;
+            previous_id = id;
             if (streams > kRequestsPerStep) return offset;
         }
         offset += frame_header_.size() + (big_endian(header) >> 8);

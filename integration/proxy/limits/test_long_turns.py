@@ -157,23 +157,21 @@ def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
         start, stack, pages, tmp_path):
     """Without the unread responses, the budget would have room for the whole flood.
 
-    The flood has two connections. If the first uses up its share of the turn, enough time has passed for the
-    worker to measure the responses before it starts the requests of the second.
+    The responses alone overfill the budget, because only a part of the flood fits into its share of the turn.
     """
     sidecar = start(prefix=memory_limit(tmp_path, 8))
-    *floods, customer = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(3))
-    upstreams = [upstream for flood in floods for upstream in request_pages(stack, pages, flood, 75)[1]]
+    flood, customer = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
+    _, upstreams = request_pages(stack, pages, flood, 250)
     request_pages(stack, pages, customer, 1)
+    ids = [flood.new_id() for _ in range(250)]
     with in_one_turn(sidecar):
-        for flood in floods:
-            flood.send(b"".join(f.headers(flood.new_id(), f.head("/page")) for _ in range(175)))
+        flood.send(b"".join(f.headers(one, f.head("/page")) for one in ids))
         payment = customer.request("/pay", "POST", [("idempotency-key", "k")])
         for upstream in upstreams:
             upstream.sendall(PAGE)
     assert customer.response(payment).status == 200
-    for flood in floods:
-        flood.fence()
-    assert any(stream.reset == f.REFUSED_STREAM for flood in floods for stream in flood.streams.values())
+    flood.fence()
+    assert any(flood.streams[one].reset == f.REFUSED_STREAM for one in ids)
 
 
 @pytest.mark.needs("namespaces")
