@@ -103,7 +103,7 @@ class Server(Process):
         return accepts(self.port)
 
     def stop(self):
-        self.kill()  # test_recipes.py tests graceful shutdown
+        self.kill()  # test_guides.py tests graceful shutdown
         shutil.rmtree(self.directory, ignore_errors=True)
 
 

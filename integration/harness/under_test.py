@@ -37,7 +37,7 @@ class Bench:
         assert self.proxy.alive(), \
                f"{self.proxy.name} ended with {self.proxy.child.returncode}:\n{self.proxy.log()}"
 
-    def exactly_once(self):
+    def barrier(self):
         """Sends a barrier request on a new connection, waits for it at the upstream, and returns its target.
 
         The proxy has one worker, so all earlier forwarded requests have arrived by then.
@@ -46,14 +46,14 @@ class Bench:
         with self.proxy.client() as client:
             response = client.request(b"GET %s HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n"
                                       % target)
-        assert response.status == 200, f"the fence got {response.status}: {response.body!r}"
-        assert response.body == target, f"the fence got another request's response: {response.body[:200]!r}"
+        assert response.status == 200, f"the barrier request got {response.status}: {response.body!r}"
+        assert response.body == target, f"the barrier got another response: {response.body[:200]!r}"
         assert self.upstream.wait_for(self.upstream.settled, 5), "the scripted upstream is behind"
         return target
 
-    def reached(self, exactly_once):
-        """Returns the complete requests at the upstream, except for the barrier request from fence()."""
-        return [request for request in self.upstream.requests if request.target != exactly_once]
+    def reached(self, barrier):
+        """Returns the complete requests at the upstream, except for the barrier request from barrier()."""
+        return [request for request in self.upstream.requests if request.target != barrier]
 
     def stop(self):
         try:

@@ -141,7 +141,7 @@ def test_example_commits_once_when_killed_before_its_mark(postgres, serve, langu
         # No sidecar records an outcome for this claim, so a stored response can only come from the mark.
         with contextlib.closing(postgres.connect("sidecar")) as connection:
             lost = Key(connection, "fence")
-            fields = [("Outrider-Claim", lost.claim(lease=0).exactly_once)]
+            fields = [("Outrider-Claim", lost.claim(lease=0).fence)]
             assert post(sidecar, body=PAYMENT, fields=fields, port=example.port).body == lost.claim().body
 
 
@@ -328,7 +328,7 @@ def test_stored_response_cannot_make_the_mark_fail(postgres, serve, code, size, 
 def test_an_early_mark_stores_no_response(postgres):
     with contextlib.closing(postgres.connect("sidecar")) as connection:
         key = Key(connection, "fence")
-        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).exactly_once, RECEIPT,
+        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).fence, RECEIPT,
                      user="app")
         assert (key.view().state, key.view().replayable) == ("unknown", False)
 

@@ -35,9 +35,9 @@ def print_config(*options):
     ("--exactly-once /a --exactly-once /b", ["/a", "/b"])])
 def test_the_option_takes_paths_and_warns_without_one(options, expected):
     result = print_config(*options.split())
-    is_exactly_once = [one
-                       for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]
-    assert [one["match"]["path"] if "match" in one else "all" for one in is_exactly_once] == expected
+    exactly_once = [one
+                    for one in tomllib.loads(result.stdout)["route"] if "on_unknown" in one["idempotency"]]
+    assert [one["match"]["path"] if "match" in one else "all" for one in exactly_once] == expected
     assert ("warning: --exactly-once true applies to every POST" in result.stderr) == (expected == ["all"])
 
 

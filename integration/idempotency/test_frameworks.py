@@ -57,7 +57,7 @@ def key(postgres):
 
 
 def send(shop, body, claim=None):
-    fields = JSON + ([("Outrider-Claim", claim.exactly_once)] if claim else [])
+    fields = JSON + ([("Outrider-Claim", claim.fence)] if claim else [])
     with shop.client() as client:
         return client.request(post_bytes(None, "/pay", body, fields=fields))
 
@@ -276,6 +276,6 @@ def test_spring_applies_the_schema_and_marks(tmp_path):
         key = Key(connection, "fence")
         url = f"jdbc:postgresql://127.0.0.1:{server.port}/shop?user=postgres"
         subprocess.run(["java", "-cp", ":".join(JARS), tmp_path / "Shop.java", url,
-                        key.claim(lease=0).exactly_once,
+                        key.claim(lease=0).fence,
                         SCHEMA], check=True)
         assert key.claim().body == b"paid"

@@ -71,7 +71,7 @@ def book(app):
 def mark(app, claim, commit=True, early=False):
     if not early:
         book(app)
-    query(app, "SELECT outrider.mark(%s)", claim.exactly_once)
+    query(app, "SELECT outrider.mark(%s)", claim.fence)
     if commit:
         app.commit()
 
@@ -84,7 +84,7 @@ def refusal(connection, text, *arguments):
 
 
 def refused_mark(app, claim):
-    return refusal(app, "SELECT outrider.mark(%s)", claim.exactly_once)
+    return refusal(app, "SELECT outrider.mark(%s)", claim.fence)
 
 
 def result_and(key, column):
@@ -98,7 +98,7 @@ def result_and(key, column):
 def test_a_response_is_replayed_for_the_same_request_until_the_window_ends(sidecar, later):
     key = Key(sidecar)
     first = key.claim()
-    assert (first.result, first.exactly_once, first.reexecution) == ("claimed", None, False)
+    assert (first.result, first.fence, first.reexecution) == ("claimed", None, False)
     assert key.claim().result == "in_flight"
     assert key.but(request="pay 2").claim().result == "mismatch"
     assert key.complete(first) == "stored"
@@ -248,14 +248,14 @@ def test_a_window_can_count_from_the_response(sidecar, later):
 
 
 def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owner):
-    free, taken, held, is_exactly_once = keys = [Key(sidecar), Key(sidecar), Key(sidecar),
-                                                 Key(sidecar, "fence")]
+    free, taken, held, exactly_once = keys = [Key(sidecar), Key(sidecar), Key(sidecar),
+                                              Key(sidecar, "fence")]
     claims = [key.claim() for key in keys]
     query(owner, "DELETE FROM outrider.keys")
     taken.claim()
     held.but(caller="bob").claim()
     assert [key.complete(claim) for key, claim in zip(keys, claims)] == ["stored", "lost", "lost", "unmarked"]
-    assert (free.claim().result, is_exactly_once.claim().result) == ("replay", "claimed")
+    assert (free.claim().result, exactly_once.claim().result) == ("replay", "claimed")
 
 
 def test_a_correction_replaces_a_rejection_unless_another_key_holds_its_operation(sidecar):
@@ -497,13 +497,13 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
     for message, values in {
         "OR002 outrider.mark: the request has no Outrider-Claim field": [None, ""],
         "OR002 outrider.mark: the argument is not an Outrider-Claim":
-            ["undefined", claim.exactly_once[:64], claim.exactly_once + "\n",
-             f"{claim.exactly_once}, {claim.exactly_once}"],
+            ["undefined", claim.fence[:64], claim.fence + "\n",
+             f"{claim.fence}, {claim.fence}"],
         "OR001 outrider.mark: this claim was revoked, or was never issued":
-            [claim.exactly_once[:64] + other.exactly_once[64:], unfenced.id.hex() + claim.exactly_once[64:]],
+            [claim.fence[:64] + other.fence[64:], unfenced.id.hex() + claim.fence[64:]],
     }.items():
         for value in values:
-            assert message in refused_mark(app, claim._replace(exactly_once=value)), value
+            assert message in refused_mark(app, claim._replace(fence=value)), value
     mark(app, claim)
 
 
@@ -694,7 +694,7 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
         claim = key.claim()
         key.but(caller="bob", request="pay 2").claim()
         key.renew(claim)
-        key.call("mark", claim.exactly_once)
+        key.call("mark", claim.fence)
         key.complete(claim)
         key.view()
         Key(session).resolve(True)

@@ -72,7 +72,7 @@ def test_behind_an_old_snapshot_no_function_reads_all_dead_keys(session, other):
         key = Key(session, "fence")
         claim = key.claim()
         key.renew(claim)
-        query(session, "SELECT pg_current_xact_id(), outrider.mark(%s)", claim.exactly_once)
+        query(session, "SELECT pg_current_xact_id(), outrider.mark(%s)", claim.fence)
         assert key.complete(claim) == "stored"
 
     add_lost_claims(session, 5000, "now() - n * interval '0.5 seconds'")

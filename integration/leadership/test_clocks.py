@@ -1,7 +1,7 @@
 """Tests real nodes with wrong clocks (faulty_clock.py). The wall clock must not affect any
 decision, and the monotonic clock affects only how long things take.
 
-To test this under load, run `python3 -m soak.quorum_view --faults clock`.
+To test this under load, run `python3 -m soak.control_view --faults clock`.
 """
 import os
 import subprocess

@@ -1,7 +1,7 @@
 """Tests network partitions between three real nodes, including one-way partitions, using the relays
 of peer_relay.py.
 
-To test this under load, run `python3 -m soak.quorum_view --faults partition`.
+To test this under load, run `python3 -m soak.control_view --faults partition`.
 """
 import pytest
 

@@ -1,1 +1,4 @@
-"""Long runs of faults and load. Run one from integration/, for example: python3 -m soak.quorum_view --help"""
+"""Long runs of faults and load.
+
+Run one from integration/, for example: python3 -m soak.control_view --help
+"""

@@ -3,7 +3,7 @@
 Each feature is tested with each fault on threaded gunicorn, with the default `on_unknown`. Further scenarios
 cover all other valid pairs of values. OUTRIDER_SEED selects these scenarios and the clients' behavior.
 
-  python3 -m soak.audit_scenes [--jobs N] [--list] [WORD…]
+  python3 -m soak.audit_scenarios [--jobs N] [--list] [WORD…]
 
 Only scenarios that contain all given words are run, for example "leader lock". Five words identify any
 valid scenario.
@@ -412,7 +412,7 @@ def play(scenario, kind=World):
 
 
 def play_in_child(scenario):
-    done = subprocess.run([sys.executable, "-m", "soak.audit_scenes", *scenario], capture_output=True,
+    done = subprocess.run([sys.executable, "-m", "soak.audit_scenarios", *scenario], capture_output=True,
                           text=True)
     print(f"FAILED {scenario}\n{done.stdout}{done.stderr}" if done.returncode else done.stdout, end="",
           flush=True)

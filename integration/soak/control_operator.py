@@ -178,7 +178,7 @@ class Operator(Killer):
 
 
 def check(options, torture):
-    """Returns a summary and the violations, as quorum_view.check() does. `torture` injects the faults."""
+    """Returns a summary and the violations, as control_view.check() does. `torture` injects the faults."""
     with World([*options.faults, "partition"], options.seed) as world:
         history, stop = History(), threading.Event()
         operator = Operator(world, history, options)

@@ -1,6 +1,6 @@
 """Runs control_view.py for hours, in rounds that each have a new cluster and a new seed.
 
-  python3 -m soak.quorum_soak --faults kill --cycles 1000 [--round 25] [--seed N]
+  python3 -m soak.control_plane_soak --faults kill --cycles 1000 [--round 25] [--seed N]
 
 A cycle is one fault and its recovery. The run stops at the first violation and prints how to repeat that
 round. The environment variables are those of control_view.py.
@@ -40,7 +40,7 @@ def main(arguments):
                  str(options.clients)]
         summary, found = control_view.check(control_view.parse(again))
         if found:
-            print("\n".join(found[:5]), f"VIOLATED; again with python3 -m soak.quorum_view {' '.join(again)}",
+            print("\n".join(found[:5]), f"VIOLATED; repeat: python3 -m soak.control_view {' '.join(again)}",
                   sep="\n")
             return 1
         done += strikes

@@ -24,7 +24,7 @@ run. Otherwise, after the last fault:
   * No node exited unexpectedly, and no response had an unexpected error.
   * Writes resumed after each fault, within a generous timeout.
 
-  python3 -m soak.quorum_view [--seed N] [--seconds S] [--strikes N] [--clients N] [--faults kill,pause,…]
+  python3 -m soak.control_view [--seed N] [--seconds S] [--strikes N] [--clients N] [--faults kill,pause,…]
                               [--break …]
 
 `--break` tests the checker, which must report violations:

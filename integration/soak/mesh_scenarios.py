@@ -1,6 +1,6 @@
 """The scenarios of test_gossip.py that need a network namespace for each sidecar.
 
-  python3 -m soak.mesh_scenes SCENE
+  python3 -m soak.mesh_scenarios SCENARIO
 
 Exit code 3 means that network namespaces are unavailable.
 """

@@ -1,5 +1,5 @@
 """Runs control_view.py briefly, and shows that it detects violations. For long runs, see `python3 -m
-soak.quorum_view --help` and scripts/soak."""
+soak.control_view --help` and scripts/soak."""
 import subprocess
 import sys
 

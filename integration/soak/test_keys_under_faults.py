@@ -292,15 +292,15 @@ class World(contextlib.ExitStack):
                    f"a final response to {operation}", 0.3)
 
     def assert_guarantees_held(self, threads):
-        is_exactly_once = [one for one in self.operations if one.mode == "exactly-once"]
-        list(threads.map(self.settle, [one for one in is_exactly_once if one.key not in self.confirmed]))
+        exactly_once = [one for one in self.operations if one.mode == "exactly-once"]
+        list(threads.map(self.settle, [one for one in exactly_once if one.key not in self.confirmed]))
         for node in self.nodes:
             wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),
                        DEADLINE, "the calm of a sidecar", 0.1)
             node.check_invariants()
         print(len(self.operations), "keys;", dict(sorted(collections.Counter(self.outcomes).items())))
         payments = collections.Counter(key for key, in self.postgres.sql("SELECT key FROM payments"))
-        assert payments == {one.key: 1 for one in is_exactly_once}
+        assert payments == {one.key: 1 for one in exactly_once}
         assert self.confirmed <= {*self.booked, *payments}
         for one in self.operations:
             for earlier, later in itertools.pairwise(self.booked.get(one.key, [])):

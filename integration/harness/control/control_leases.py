@@ -82,7 +82,7 @@ class Holder:
 
 
 def check_leases(leases, watches, fast=0.0):
-    """Yields a sentence for each lease that expired early. `watches` is as in quorum_history.
+    """Yields a sentence for each lease that expired early. `watches` is as in control_history.
 
     A watch delivers a change after it happened, so an early event proves an early expiry. `fast` is the
     fraction by which a leader's clock may run fast.

@@ -152,7 +152,7 @@ def attempt(key, handler, isolation, mark_first, commit, report):
         assert claim.result in ("in_flight", *ended), claim
         return
     yield
-    statements = [("SELECT outrider.mark(%s)", claim.exactly_once),
+    statements = [("SELECT outrider.mark(%s)", claim.fence),
                   ("INSERT INTO bookings VALUES (%s)", key.name)]
     first, second = statements if mark_first else reversed(statements)
     try:

@@ -187,7 +187,7 @@ class FrameClient:
     def get(self, *arguments, **options):
         return self.response(self.request(*arguments, **options))
 
-    def exactly_once(self):
+    def barrier(self):
         """Uses a PING to wait until the server has read everything that was sent."""
         before = self.pongs
         self.send(frame(PING, 0, bytes(8)))

@@ -22,7 +22,7 @@ ADDRESSES = {"ann": "127.0.0.2", "bob": "127.0.0.3"}
 # The service rejects the whole call if it contains this item.
 BAD_ITEM = "bad"
 
-Execution = collections.namedtuple("Execution", "person item replica request")
+Execution = collections.namedtuple("Execution", "end_user item replica request")
 Reply = collections.namedtuple("Reply", "status body")
 
 

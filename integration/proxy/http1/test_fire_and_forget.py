@@ -92,9 +92,9 @@ def test_a_reset_stream_is_not_delivered(serve):
         sidecar = serve(app.port, cluster_keys={"protocol": "http2", "connect_timeout": "1m"})
         with f.FrameClient(sidecar.port) as client:
             stream = client.request("/cancelled", "POST")
-            client.exactly_once()
+            client.barrier()
             client.send(f.reset(stream))
-            client.exactly_once()
+            client.barrier()
             app.settings_allowed.set()
             assert client.get("/next").status == 200
         assert [one.path for one in app.streams] == ["/next"]

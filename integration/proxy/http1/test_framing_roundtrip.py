@@ -215,7 +215,7 @@ def test_slow_reader_applies_backpressure_to_the_upstream(bench):
         client.send(b"GET /case HTTP/1.1\r\n" + HOST + b"\r\n")
         assert done.wait(DEADLINE)
         assert sum(sent) < held_max, f"{sum(sent)} bytes were taken for a client that reads nothing"
-    bench.exactly_once()
+    bench.barrier()
 
 
 def test_slow_upstream_applies_backpressure_to_the_client(bench):
@@ -242,7 +242,7 @@ def test_slow_upstream_applies_backpressure_to_the_client(bench):
             pass
         assert taken < 32 << 20, f"{taken} bytes were taken for an upstream that reads nothing"
         go.set()
-    bench.exactly_once()
+    bench.barrier()
 
 
 def test_a_response_is_streamed_without_buffering(bench):
@@ -325,8 +325,8 @@ def test_pipeline_is_served_in_order(bench, rng, fragments):
             assert response.status == 200
             assert response.body == (b"" if method == b"HEAD" else reply), f"out of order at {target}"
         assert client.sent()
-    exactly_once = bench.exactly_once()
-    reached = {request.target: request.body for request in bench.reached(exactly_once)}
+    barrier = bench.barrier()
+    reached = {request.target: request.body for request in bench.reached(barrier)}
     assert reached == {target: body for _, _, target, body, _, _ in plan}
 
 
@@ -339,7 +339,7 @@ def test_pipeline_ends_at_connection_close(bench):
         last = client.response()
         assert last.body == b"/2" and last.closes
         client.assert_closed()
-    assert b"/3" not in [request.target for request in bench.reached(bench.exactly_once())]
+    assert b"/3" not in [request.target for request in bench.reached(bench.barrier())]
 
 
 @pytest.mark.parametrize("count", [8, 60], ids=["within-the-bound", "beyond-the-bound"])
@@ -494,7 +494,7 @@ def test_upgrade_becomes_a_tunnel(bench, rng, fragments):
             assert client.sent()
         client.half_close()
         client.assert_closed()
-    bench.exactly_once()
+    bench.barrier()
 
 
 def test_a_switch_before_the_request_has_ended_is_refused(bench):
@@ -503,7 +503,7 @@ def test_a_switch_before_the_request_has_ended_is_refused(bench):
     with bench.proxy.client() as client:
         client.send(HANDSHAKE.replace(b"\r\n\r\n", b"\r\nContent-Length: 10\r\n\r\n12345"))
         assert client.response().status == 502
-    bench.exactly_once()
+    bench.barrier()
 
 
 def test_upgrade_with_bytes_right_behind_the_handshake(bench):
@@ -516,7 +516,7 @@ def test_upgrade_with_bytes_right_behind_the_handshake(bench):
         response = client.response()
         if response.status == 101:
             assert client.wire.exactly(len(smuggled)) == smuggled
-    assert b"/smuggled" not in [request.target for request in bench.reached(bench.exactly_once())]
+    assert b"/smuggled" not in [request.target for request in bench.reached(bench.barrier())]
 
 
 @pytest.mark.parametrize("status", [200, 400, 426])
@@ -549,7 +549,7 @@ def test_tunnel_ends_with_its_upstream(bench, how):
         client.send(b"x")
         client.assert_closed()
     bench.upstream.script = respond_ok
-    bench.exactly_once()
+    bench.barrier()
 
 
 # --- headers ------------------------------------------------------------------------------------------------

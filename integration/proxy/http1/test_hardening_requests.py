@@ -31,10 +31,10 @@ def assert_refusal(response, statuses):
 
 
 def assert_nothing_reached(bench, case_heads_pass):
-    exactly_once = bench.exactly_once()
-    assert not bench.reached(exactly_once), f"reached the upstream: {bench.reached(exactly_once)}"
+    barrier = bench.barrier()
+    assert not bench.reached(barrier), f"reached the upstream: {bench.reached(barrier)}"
     assert not bench.upstream.errors, bench.upstream.errors
-    heads = [head for head in bench.upstream.heads if head.target != exactly_once]
+    heads = [head for head in bench.upstream.heads if head.target != barrier]
     assert len(heads) <= (1 if case_heads_pass else 0), f"heads that reached the upstream: {heads}"
     assert all(head.target == b"/case" for head in heads), heads
 
@@ -61,8 +61,8 @@ def test_refused_after_a_good_request(bench, case, rng):
         assert first.status == 200 and first.body == b"/good"
         assert_refusal(client.response(case.raw.split(b" ", 1)[0]), case.status)
         client.assert_closed()
-    exactly_once = bench.exactly_once()
-    assert [request.target for request in bench.reached(exactly_once)] == [b"/good"]
+    barrier = bench.barrier()
+    assert [request.target for request in bench.reached(barrier)] == [b"/good"]
 
 
 # --- limits that are configured -----------------------------------------------------------------------------
@@ -133,8 +133,8 @@ def test_silent_connection_is_closed_without_a_response(limits, first):
 
 # --- unusual but valid --------------------------------------------------------------------------------------
 
-def one_request(bench, exactly_once):
-    reached = bench.reached(exactly_once)
+def one_request(bench, barrier):
+    reached = bench.reached(barrier)
     assert len(reached) == 1, f"{len(reached)} requests reached the upstream"
     assert not bench.upstream.errors, bench.upstream.errors
     return reached[0]
@@ -194,8 +194,8 @@ def test_an_unusual_valid_request_passes(bench, raw, body, kept):
             assert again.body == b"/again"
         else:
             client.assert_closed()
-    exactly_once = bench.exactly_once()
-    reached = bench.reached(exactly_once)
+    barrier = bench.barrier()
+    reached = bench.reached(barrier)
     assert [request.target for request in reached] == [b"/case", b"/again"][:2 if kept else 1]
     assert reached[0].body == body
     assert reached[0].version == b"HTTP/1.1"
@@ -210,13 +210,13 @@ def test_method_passes(bench, method):
     with bench.proxy.client() as client:
         response = client.request(b"%s /case HTTP/1.1\r\nHost: a.example\r\n\r\n" % method)
         assert response.status == 200 and response.body == b"/case"
-    assert one_request(bench, bench.exactly_once()).method == method
+    assert one_request(bench, bench.barrier()).method == method
 
 
 def test_options_star_passes(bench):
     with bench.proxy.client() as client:
         assert client.request(b"OPTIONS * HTTP/1.1\r\nHost: a.example\r\n\r\n").status == 200
-    assert one_request(bench, bench.exactly_once()).target == b"*"
+    assert one_request(bench, bench.barrier()).target == b"*"
 
 
 TARGETS = [b"/", b"/a?b=c&d=%20", b"/a//b", b"/a/../b", b"/a/./b", b"/%2e%2e/%2f", b"/a;b=c", b"/a?b?c/d",
@@ -236,7 +236,7 @@ def test_target_passes_unchanged(with_raw_paths, target):
     bench = with_raw_paths.fresh()
     with bench.proxy.client() as client:
         assert client.request(b"GET %s HTTP/1.1\r\nHost: a.example\r\n\r\n" % target).status == 200
-    assert one_request(bench, bench.exactly_once()).target == target
+    assert one_request(bench, bench.barrier()).target == target
     bench.assert_proxy_survived()
 
 
@@ -255,7 +255,7 @@ def test_value_passes_unchanged_both_ways(bench, value):
     with bench.proxy.client() as client:
         response = client.request(GET + b"X-Case: " + value + b"\r\n\r\n")
         assert response.status == 200 and response.one("x-echo") == value
-    assert one_request(bench, bench.exactly_once()).one("x-case") == value
+    assert one_request(bench, bench.barrier()).one("x-case") == value
 
 
 ABSOLUTE = [
@@ -283,7 +283,7 @@ def test_absolute_form_decides_the_host(bench, target, field, host, path):
             assert_refusal(response, (400,))  # these rare forms may be rejected, but not misread
             return
         assert response.status == 200
-    request = one_request(bench, bench.exactly_once())
+    request = one_request(bench, bench.barrier())
     assert request.all("host") == [host]
     assert request.target == path
 
@@ -335,8 +335,8 @@ def test_refused_or_passed_cleanly(bench, raw, body):
         else:
             assert_refusal(response, (400, 413, 417, 431, 501))
             client.assert_closed()
-    exactly_once = bench.exactly_once()
-    reached = bench.reached(exactly_once)
+    barrier = bench.barrier()
+    reached = bench.reached(barrier)
     assert not bench.upstream.errors, bench.upstream.errors
     if response.status != 200:
         assert not reached, reached
@@ -354,7 +354,7 @@ def test_a_name_with_an_underscore_does_not_stand_for_framing(bench):
     with bench.proxy.client() as client:
         assert client.request(POST
                               + b"Transfer_Encoding: chunked\r\nContent-Length: 5\r\n\r\nhello").status == 200
-    request = one_request(bench, bench.exactly_once())
+    request = one_request(bench, bench.barrier())
     assert request.framing == "length" and request.body == b"hello"
 
 
@@ -366,7 +366,7 @@ def test_a_name_with_an_underscore_does_not_stand_for_framing(bench):
 def test_connection_cannot_strip_what_outrider_adds(bench, named):
     with bench.proxy.client() as client:
         assert client.request(GET + b"Connection: keep-alive, " + named + b"\r\n\r\n").status == 200
-    request = one_request(bench, bench.exactly_once())
+    request = one_request(bench, bench.barrier())
     for name in named.split(b","):
         assert request.one(name.strip()), f"{name} did not reach the upstream"
     assert not [token for token in request.tokens("connection") if token not in (b"keep-alive", b"close")]
@@ -384,7 +384,7 @@ def test_connection_cannot_strip_framing(bench, named, raw, body):
         if response.status != 200:
             assert_refusal(response, (400,))
             return
-    request = one_request(bench, bench.exactly_once())
+    request = one_request(bench, bench.barrier())
     assert request.body == body and request.one("host") == b"a.example"
 
 
@@ -392,7 +392,7 @@ def test_connection_strips_what_it_names(bench):
     with bench.proxy.client() as client:
         assert client.request(
             GET + b"Connection: X-Secret\r\nX-Secret: a\r\nx-secret: b\r\nX-Public: c\r\n\r\n").status == 200
-    request = one_request(bench, bench.exactly_once())
+    request = one_request(bench, bench.barrier())
     assert request.one("x-secret") is None and request.one("x-public") == b"c"
 
 
@@ -450,7 +450,7 @@ def test_expect_continue_refused_by_the_upstream_is_not_continued(bench):
         client.send(SMUGGLED)
         client.assert_closed()
     bench.upstream.script = respond_ok
-    assert not bench.reached(bench.exactly_once())
+    assert not bench.reached(bench.barrier())
 
 
 @pytest.mark.parametrize("raw, body", [
@@ -507,8 +507,8 @@ def test_client_that_resets_does_no_harm(bench, after):
     assert client.request(GET + b"\r\n").status == 200
     client.send(after)
     client.reset()
-    exactly_once = bench.exactly_once()
-    assert [request.target for request in bench.reached(exactly_once)] == [b"/case"]
+    barrier = bench.barrier()
+    assert [request.target for request in bench.reached(barrier)] == [b"/case"]
 
 
 def test_client_that_resets_while_its_response_is_on_the_way(bench):
@@ -530,10 +530,10 @@ def test_client_that_resets_while_its_response_is_on_the_way(bench):
     assert client.wire.response_head().status == 200
     client.reset()
     assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), "the upstream connection was kept"
-    bench.exactly_once()
+    bench.barrier()
 
 
 def test_an_empty_connection_is_no_error(bench):
     for _ in range(20):
         socket.create_connection(("127.0.0.1", bench.proxy.port), DEADLINE).close()
-    bench.exactly_once()
+    bench.barrier()

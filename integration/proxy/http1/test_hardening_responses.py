@@ -57,7 +57,7 @@ def assert_next_is_its_own(bench, client, response):
     on a new one."""
     if response is not None and not response.closes:
         assert client.request(b"GET /next HTTP/1.1\r\nHost: a.example\r\n\r\n").body == b"/next"
-    bench.exactly_once()
+    bench.barrier()
 
 
 def field(line):
@@ -228,7 +228,7 @@ def test_truncated_body_cuts_the_client(bench, raw, sent, how):
     with bench.proxy.client() as client:
         client.send(GET)
         assert_cut(client, sent)
-    bench.exactly_once()
+    bench.barrier()
 
 
 @pytest.mark.parametrize("raw, sent", [pytest.param(raw, sent, id=name) for name, raw, sent in CUTS])
@@ -239,7 +239,7 @@ def test_truncated_body_to_http10_client_is_reset_or_counted(bench, raw, sent):
     with bench.proxy.client() as client:
         client.send(b"GET /case HTTP/1.0\r\nHost: a.example\r\n\r\n")
         assert_cut(client, sent)
-    bench.exactly_once()
+    bench.barrier()
 
 
 @pytest.mark.parametrize("raw", [pytest.param(raw, id=name) for name, raw in BROKEN_CHUNKS])
@@ -250,7 +250,7 @@ def test_broken_chunks_cut_the_client(bench, raw):
         client.send(GET)
         assert_cut(client, b"hello")
     assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), "a broken connection was kept"
-    bench.exactly_once()
+    bench.barrier()
 
 
 @pytest.mark.parametrize("head",
@@ -274,7 +274,7 @@ def test_reset_in_the_middle_after_the_client_has_the_head(bench, head):
         client.wire.wait_for(b"hello")
         go.set()
         assert_cut(client, b"hello")
-    bench.exactly_once()
+    bench.barrier()
 
 
 # --- responses that must not have a body --------------------------------------------------------------------
@@ -337,7 +337,7 @@ def test_extra_response_bytes_never_reach_the_next_request(bench, raw):
     assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), \
            "the connection with left-over bytes was kept"
     assert len(used[0].requests) == 1 or used[0].requests[-1].target == b"/case", "it was used again"
-    bench.exactly_once()
+    bench.barrier()
 
 
 @pytest.mark.parametrize("late", [POISON, b"!", b"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n",
@@ -408,7 +408,7 @@ def test_interim_flood_is_bounded(bench, one):
             assert response.status in (200, 502)
         except Truncated:
             pass
-    bench.exactly_once()
+    bench.barrier()
 
 
 def test_interim_responses_do_not_go_to_http10(bench):
@@ -462,7 +462,7 @@ def test_early_response_with_the_body_unsent(bench, status, then, chunks):
         client.send(SMUGGLED if not chunks else b"0\r\n\r\n" + SMUGGLED)
         client.assert_closed()
     bench.upstream.script = respond_ok
-    assert not [r for r in bench.reached(bench.exactly_once()) if r.target != b"/case"]
+    assert not [r for r in bench.reached(bench.barrier()) if r.target != b"/case"]
     assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), \
            "an upstream connection out of step was kept"
 
@@ -480,7 +480,7 @@ def test_early_response_while_a_large_body_is_in_flight(bench, then):
         client.assert_closed()
         assert client.sent(), "the client still hangs in its send"
     bench.upstream.script = respond_ok
-    assert not bench.reached(bench.exactly_once())
+    assert not bench.reached(bench.barrier())
 
 
 # --- nothing is sent twice ----------------------------------------------------------------------------------
@@ -509,7 +509,7 @@ def test_unkeyed_post_on_a_kept_connection_that_breaks_is_delivered_once(bench, 
             assert_bad_gateway(response)
         else:
             assert response.body == b"new"
-    bench.exactly_once()
+    bench.barrier()
     assert len(deliveries) == 1
 
 
@@ -564,13 +564,13 @@ def test_a_silent_upstream_gives_504():
         with bench.proxy.client() as client:
             response = client.request(GET)
             assert response.status == 504 and response.one("proxy-status")
-        bench.exactly_once()
+        bench.barrier()
         bench.upstream.script = sends(OK + b"Content-Length: 10\r\n\r\nhello", then="hold")
         with bench.proxy.client() as client:
             client.send(GET)
             with pytest.raises(Truncated):
                 client.response()
-        bench.exactly_once()
+        bench.barrier()
     finally:
         bench.stop()
 
@@ -652,4 +652,4 @@ def test_a_reset_truncates_a_close_delimited_body(bench):
     with bench.proxy.client() as client:
         client.send(GET)
         assert_cut(client, b"hello")
-    bench.exactly_once()
+    bench.barrier()

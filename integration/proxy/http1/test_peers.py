@@ -44,8 +44,8 @@ def outcome(port, upstream, raw):
         except ProtocolError:
             pass
     # Once this barrier request has a response, everything before it has reached the upstream.
-    with RawClient(port) as exactly_once:
-        exactly_once.request(b"GET /fence HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n")
+    with RawClient(port) as barrier:
+        barrier.request(b"GET /fence HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n")
     targets = [request.target for request in list(upstream.requests)]
     if b"/smuggled" in targets:
         word = "served"

@@ -52,7 +52,7 @@ def status_after_http2_upload(port, size, pieces=30):
             connection.window -= 10000
             client.send(f.data(stream, bytes(10000), end=left == 0))
             clock.sleep(1000 / size)
-        client.exactly_once()
+        client.barrier()
         return one.status if one.reset is None else f"reset {one.reset}"
 
 
@@ -87,7 +87,7 @@ def test_a_stream_without_an_upload_to_finish_is_reset_with_its_response(subject
     assert sidecar.reload(route(respond={"status": 403}))[0] == 200
     with FrameClient(sidecar.port) as client:
         response = client.response(client.request("/", "POST", [field], end=False))
-        client.exactly_once()
+        client.barrier()
         assert (response.ended, response.reset) == (True, f.NO_ERROR)
 
 
@@ -325,7 +325,7 @@ def test_the_rest_of_a_larger_body_streams(subject, rng):
         with FrameClient(sidecar.port) as client:
             stream = client.request("/large", "POST", [("content-length", str(MIB))], end=False)
             client.upload(stream, body[:100 * 1024], end=False)
-            client.exactly_once()
+            client.barrier()
             assert arrived(sidecar, app) == []
             client.upload(stream, body[100 * 1024:101 * 1024], end=False)
             wait_until(lambda: arrived(sidecar, app) == [b"/large"])

@@ -75,7 +75,7 @@ def test_a_refused_upload_is_read_for_30_seconds():
 
         def is_reset():
             new.send(f.data(stream, b"x"))
-            new.exactly_once()
+            new.barrier()
             return new.streams[stream].reset == f.NO_ERROR
 
         for seconds in pool.map(seconds_until, [lambda: old.send(b"x") or old.send_error, is_reset]):

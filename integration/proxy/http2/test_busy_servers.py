@@ -122,7 +122,7 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
         assert len(held) < 90
         held.append(client.request("/no-window", "POST", end=False))
         client.upload(held[-1], bytes(60_000), end=False)
-        client.exactly_once()
+        client.barrier()
     client.streams[early].window -= f.WINDOW - NARROW
     client.upload(early, bytes(100_000))
     assert client.response(early).status == 200
@@ -134,7 +134,7 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     assert bystander.get().status == 200 and f.INITIAL_WINDOW_SIZE not in bystander.settings
 
     client.send(b"".join(map(f.reset, held)))
-    wait_until(lambda: client.exactly_once() or client.settings[f.INITIAL_WINDOW_SIZE] == f.WINDOW,
+    wait_until(lambda: client.barrier() or client.settings[f.INITIAL_WINDOW_SIZE] == f.WINDOW,
                interval=0.1)
     assert scrape(sidecar).sum("outrider_http2_violations_total") == 0
 

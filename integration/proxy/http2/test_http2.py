@@ -167,8 +167,8 @@ def test_a_slow_upstream_stops_only_its_own_stream(upstream, client):
         client.upload(stuck, bytes(room), end=False)
         sent += room
         assert sent < 64 << 20, "the window never closes"
-        client.exactly_once()
-        client.exactly_once()
+        client.barrier()
+        client.barrier()
     other = client.request("/", "POST", end=False)
     client.upload(other, LARGE)
     assert client.response(other).body == LARGE
@@ -239,7 +239,7 @@ def test_drain_sends_two_goaways_and_loses_no_request(upstream, acknowledges_pin
     with Sidecar(plain(upstream), drain={"timeout": "30s"}) as sidecar:
         with FrameClient(sidecar.port, acknowledge=False) as client:
             client.request("/before")
-            client.exactly_once()
+            client.barrier()
             sidecar.signal(signal.SIGTERM)
             client.until(lambda: client.streams[0].kinds[-2:] == [f.GOAWAY, f.PING])
             client.request("/on-its-way")
@@ -248,7 +248,7 @@ def test_drain_sends_two_goaways_and_loses_no_request(upstream, acknowledges_pin
             client.until(lambda: len(client.goaways) == 2)
             assert client.goaways == [(f.HIGHEST, f.NO_ERROR), (3, f.NO_ERROR)]
             client.request("/late")
-            client.exactly_once()
+            client.barrier()
             gate.open()
             client.end()
             assert [client.streams[n].body
@@ -261,7 +261,7 @@ def test_an_open_connection_follows_a_reload(upstream):
     gate = upstream.script = Gate()
     with Sidecar(plain(upstream)) as sidecar, FrameClient(sidecar.port) as client:
         old = client.request("/old")
-        client.exactly_once()
+        client.barrier()
         sidecar.inbound = {"max_headers": 10}
         assert sidecar.reload(route(respond={"body": "new"}))[0] == 200
         wait_until(lambda: client.get(more=[("a", "b")] * 11).status == 431)
@@ -286,7 +286,7 @@ def test_a_reload_that_disables_http2_drains_its_connections_and_refuses_the_pre
         old = client.request("/old")
         sidecar.inbound = {"http2": False}
         assert sidecar.reload()[0] == 200
-        wait_until(lambda: client.exactly_once() or client.goaways)
+        wait_until(lambda: client.barrier() or client.goaways)
         gate.open()
         assert client.response(old).body == b"/old" and client.end() == f.NO_ERROR
         with sidecar.client() as other:
@@ -482,4 +482,4 @@ def test_a_random_mix_gives_each_stream_its_own_response(rng):
             for target in ("/plain/length/1/x", "/plain/length/50000/x"):
                 stalled.request(target)
                 stalled.request(target, "POST", end=False)
-            stalled.exactly_once()
+            stalled.barrier()

@@ -127,7 +127,7 @@ def test_a_reset_stream_counts_until_its_attempt_is_gone(scenario):
     client.request("/keyed", "POST", [("idempotency-key", "goes-on-without-its-client")])
     wait_until(lambda: gate.waiting)
     client.send(f.reset(1) + b"".join(f.headers(client.new_id(), f.head("/wait")) for _ in range(99)))
-    client.exactly_once()
+    client.barrier()
     assert client.get("/own").reset == f.REFUSED_STREAM
     gate.open()
     wait_until(lambda: client.get("/own").status == 200)
@@ -151,7 +151,7 @@ def test_a_rapid_reset_attack_drains_and_closes_the_connection(scenario, how):
             for _ in range(10):
                 assert not client.goaways
                 client.send(reset_requests(client, 50, RESETS[how]))
-                client.exactly_once()
+                client.barrier()
             client.until(lambda: client.goaways)
             assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
             # A request starts if a read ends before its reset, so each write must fit into one read.
@@ -241,7 +241,7 @@ def test_large_heads_count_as_waiting_bytes(scenario):
         client = scenario.client()
         client.send(f.headers(1, bomb(8, "/wait"))
                     + b"".join(f.headers(n, repeated) for n in range(3, 200, 2)))
-        client.exactly_once()
+        client.barrier()
     assert client.response(199).reset == f.REFUSED_STREAM and scenario.saw("refused_stream")
 
 
@@ -297,7 +297,7 @@ def test_a_window_that_never_opens_and_a_silent_body_end_their_streams(scenario)
     scenario.upstream.script = endless
     client = scenario.client(stream_window=0)
     small, large = client.request("/own"), client.request()
-    wait_until(lambda: client.exactly_once() or (client.streams[small].over and client.streams[large].over))
+    wait_until(lambda: client.barrier() or (client.streams[small].over and client.streams[large].over))
     assert [client.streams[n].reset
             for n in (small, large)] == [f.CANCEL] * 2 and scenario.saw("slow_reader") == 2
     scenario.upstream.script = echo
@@ -335,18 +335,18 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scenario):
             # After its first byte, an upload is waiting for outrider instead of its client, so it is never
             # evicted as stalled.
             client.upload(client.request("/wait", "POST", end=False), b"x", end=False)
-        client.exactly_once()
+        client.barrier()
     for client in clients:
         for stream in range(1, 200, 2):
             client.upload(stream, bytes(f.WINDOW - 1), end=False)
-        client.exactly_once()
+        client.barrier()
     assert {one.status for client in clients for one in client.streams.values() if one.heads} == {503}
     assert clients[-1].settings[f.INITIAL_WINDOW_SIZE] == 4096, "these clients ignore their narrow windows"
     assert scenario.saw("no_memory")
     assert scrape(scenario.sidecar).value("outrider_memory_budget_used_bytes") <= 112 << 20
     slow = scenario.client(stream_window=1)
     slow.request()
-    wait_until(lambda: slow.send(f.window(1, 1)) and slow.exactly_once() or slow.streams[1].over, 20)
+    wait_until(lambda: slow.send(f.window(1, 1)) and slow.barrier() or slow.streams[1].over, 20)
     assert slow.streams[1].reset == f.CANCEL and len(slow.streams[1].body) > 1
     assert scenario.client().get("/keyed", "POST",
                                  [("idempotency-key", "keys-still-have-room")]).status == 200

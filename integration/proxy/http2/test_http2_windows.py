@@ -43,22 +43,22 @@ def upload(client, size):
     """Begins an upload, and returns its stream when the sidecar has read `size` bytes."""
     stream = client.request("/", "POST", end=False)
     client.upload(stream, bytes(size), end=False)
-    client.exactly_once()
-    client.exactly_once()
+    client.barrier()
+    client.barrier()
     return stream
 
 
 def test_only_an_upload_that_uses_its_window_gets_a_larger_one(serve):
     with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
         small, large = upload(client, 40_000), upload(client, 60_000)
-        wait_until(lambda: client.exactly_once() or client.streams[large].window > FIRST_STEP / 2)
+        wait_until(lambda: client.barrier() or client.streams[large].window > FIRST_STEP / 2)
         client.upload(large, bytes(2 * FIRST_STEP), end=False)
-        wait_until(lambda: client.exactly_once() or client.streams[large].window > LARGEST / 2)
+        wait_until(lambda: client.barrier() or client.streams[large].window > LARGEST / 2)
         assert client.streams[small].window <= f.WINDOW
         assert client.streams[large].window <= LARGEST < client.streams[0].window
         client.send(f.reset(large))
         following = upload(client, 60_000)
-        wait_until(lambda: client.exactly_once() or client.streams[following].window > 2 * FIRST_STEP)
+        wait_until(lambda: client.barrier() or client.streams[following].window > 2 * FIRST_STEP)
 
 
 def test_a_grown_window_lets_a_client_send_at_most_a_24th_of_the_budget_at_once(serve):
@@ -67,7 +67,7 @@ def test_a_grown_window_lets_a_client_send_at_most_a_24th_of_the_budget_at_once(
     with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
         upload(client, 60_000)
         connection = client.streams[0]
-        wait_until(lambda: client.exactly_once() or connection.window > LARGEST)
+        wait_until(lambda: client.barrier() or connection.window > LARGEST)
         assert connection.window <= BUDGET / 24
 
 
@@ -97,9 +97,9 @@ def test_a_complete_upload_counts_in_the_budget_while_its_upstream_does_not_read
                 assert not client.streams[stream].over
                 client.upload(stream, bytes(window), end=False)
                 clock.settle()
-                client.exactly_once()
+                client.barrier()
             client.send(f.data(stream, b"", end=True))
-            client.exactly_once()
+            client.barrier()
             assert budget_used(sidecar) > FIRST_STEP / 4
     wait_until_idle(sidecar)
 
@@ -122,7 +122,7 @@ def test_a_download_gets_a_larger_window(serve):
 def test_windows_stop_growing_at_a_quarter_of_the_budget_and_grow_again_when_streams_end(serve):
     def grows():
         stream = upload(client, 60_000)
-        wait_until(lambda: client.exactly_once() or client.streams[stream].window > f.WINDOW - 60_000)
+        wait_until(lambda: client.barrier() or client.streams[stream].window > f.WINDOW - 60_000)
         streams.append(stream)
         return client.streams[stream].window > 2 * f.WINDOW
 

@@ -91,8 +91,8 @@ def code_of(through, timeout=DEADLINE, **options):
 def got_goaway(client):
     # Use two PINGs, because a PING's acknowledgement can overtake a GOAWAY that is queued in the same event
     # loop iteration.
-    client.exactly_once()
-    client.exactly_once()
+    client.barrier()
+    client.barrier()
     return bool(client.goaways)
 
 

@@ -53,8 +53,8 @@ def open_streams(client, count, *arguments, end=True, **options):
     ids = [client.new_id() for _ in range(count)]
     fields = f.block(f.head(*arguments, **options))
     client.send(b"".join(f.headers(n, fields, end) for n in ids))
-    client.exactly_once()
-    client.exactly_once()
+    client.barrier()
+    client.barrier()
     return [client.streams[n] for n in ids]
 
 
@@ -78,7 +78,7 @@ def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack,
     for client in clients:
         for _ in range(6_000_000 // size):
             client.upload(client.request("/silent", *head, end=False), bytes(size), end=False)
-        client.exactly_once()
+        client.barrier()
     assert metric(sidecar, "memory_budget_max_bytes") == 24 * MIB
     assert 3 * MIB < metric(sidecar, "memory_budget_used_bytes") <= 18 * MIB
     assert is_sanitized() or peak_memory(sidecar) - before < 10 * MIB, "the bodies are 23 MiB"
@@ -103,7 +103,7 @@ def test_light_connections_have_a_reserve_beside_a_flood_but_cannot_fill_the_bud
     sidecar = start(prefix=memory_limit(tmp_path, 5))
     clients = greedy, customer, *others = [stack.enter_context(FrameClient(sidecar.port)) for _ in range(6)]
     for client in clients:
-        client.exactly_once()
+        client.barrier()
     assert open_streams(greedy, 500, "/wait")[-1].reset == f.REFUSED_STREAM
     assert {stream.reset for stream in open_streams(customer, 10, "/wait")} == {None}
     assert open_streams(greedy, 1, "/wait")[0].reset == f.REFUSED_STREAM
@@ -142,7 +142,7 @@ def test_a_flood_of_silent_calls_ends_and_an_upload_at_the_other_worker_stays(st
     upload = steady.request("/", "POST", end=False)
     stalled = open_streams(greedy, 400, "/wait", "POST", GRPC, end=False)
     wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") <= 3 * MIB)
-    greedy.exactly_once()
+    greedy.barrier()
     codes = [stream.heads[0][b"grpc-status"] for stream in stalled if stream.heads]
     assert set(codes) == {b"14"} and len(codes) < 100, "only as many end as must"
     steady.upload(upload, b"!")
@@ -323,7 +323,7 @@ def test_idle_connections_and_held_requests_together_leave_capacity_for_a_paymen
     while metric(sidecar, "memory_budget_used_bytes") < 3.1 * MIB:
         held += open_streams(front_proxy, 10, "/wait")
     for _ in range(150):
-        stack.enter_context(FrameClient(sidecar.port)).exactly_once()
+        stack.enter_context(FrameClient(sidecar.port)).barrier()
     assert post(sidecar, target="/keyed").status == 200
     held += open_streams(front_proxy, 1, "/wait")
     assert not any(stream.reset for stream in held)
@@ -342,7 +342,7 @@ def test_idle_connections_and_silent_streams_let_the_windows_of_others_grow(limi
     client.send(f.frame(f.SETTINGS, flags=f.ACK))
     stream = client.request("/", "POST", end=False)
     client.upload(stream, bytes(60_000), end=False)
-    wait_until(lambda: client.exactly_once() or client.streams[stream].window > 3 * f.WINDOW, 5)
+    wait_until(lambda: client.barrier() or client.streams[stream].window > 3 * f.WINDOW, 5)
 
 
 @pytest.mark.needs("namespaces")

@@ -141,7 +141,7 @@ def test_responses_that_their_client_cannot_take_end_unread(start, stack, pages,
     slow, upstreams = request_pages(stack, pages, front_proxy, 300)
     (quick,), quick_upstreams = request_pages(stack, pages, front_proxy, 1)
     front_proxy.send(f.window(front_proxy.next_id - 2, 1 << 20))
-    front_proxy.exactly_once()
+    front_proxy.barrier()
     with in_one_turn(sidecar):
         for upstream in upstreams + quick_upstreams:
             upstream.sendall(PAGE)
@@ -170,7 +170,7 @@ def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
         for upstream in upstreams:
             upstream.sendall(PAGE)
     assert customer.response(payment).status == 200
-    flood.fence()
+    flood.barrier()
     assert any(flood.streams[one].reset == f.REFUSED_STREAM for one in ids)
 
 
@@ -187,9 +187,9 @@ def test_an_evicted_stream_does_not_wait_for_a_closed_window(start, stack, tmp_p
         while not any(stream.heads for stream in streams):
             assert len(streams) < 300, "no stream was evicted"
             streams.append(client.streams[client.request("/pay", "POST", fields, end=False)])
-            client.exactly_once()
+            client.barrier()
         clock.settle()
-        client.exactly_once()
+        client.barrier()
     refused = [stream for stream in streams if stream.heads]
     assert {(stream.status, stream.reset) for stream in refused} == {(503, f.CANCEL)}
     assert scrape(sidecar).value("outrider_stalled_requests_evicted_total") == len(refused)

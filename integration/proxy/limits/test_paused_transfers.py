@@ -98,7 +98,7 @@ def test_paused_clients_are_evicted_when_the_budget_runs_out_of_sockets():
         with FrameClient(sidecar.port) as greedy:
             for _ in range(400):
                 greedy.request("/silent")
-            greedy.exactly_once()
+            greedy.barrier()
             clock.advance(3)
             wait_until(lambda: transfers() == 0)
 

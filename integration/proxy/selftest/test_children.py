@@ -15,7 +15,7 @@ INTEGRATION = pathlib.Path(__file__).parents[2]
 PREAMBLE = """\
 import os, pathlib, signal, subprocess, pytest
 from harness import not_applicable
-from harness.control.quorum import Quorum
+from harness.control.control_plane import ControlPlane
 from harness.leadership.ledger_group import Group
 from harness.sidecar import Sidecar, route, wait_until
 
@@ -44,9 +44,9 @@ def test_a_follower_that_crashes_fails_its_test(tmp_path):
 
 
 def test_a_control_plane_node_that_ends_unannounced_fails_its_test(tmp_path):
-    done = outcome(tmp_path, ["quorum = Quorum(1).start()",
-                              "kill_from_outside(quorum.nodes[0], signal.SIGTERM)",
-                              "quorum.stop()"])
+    done = outcome(tmp_path, ["control_plane = ControlPlane(1).start()",
+                              "kill_from_outside(control_plane.nodes[0], signal.SIGTERM)",
+                              "control_plane.stop()"])
     assert done.returncode == 1 and "ended with 0, and the test did not announce" in done.stdout, done.stdout
 
 

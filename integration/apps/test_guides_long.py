@@ -1,4 +1,4 @@
-"""The guides of docs/guides/ that test_recipes.py leaves out."""
+"""The guides of docs/guides/ that test_guides.py leaves out."""
 import pytest
 
 from apps import guides

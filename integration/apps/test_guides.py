@@ -1,4 +1,4 @@
-"""Follows the guides in docs/guides/ whose servers start fast. test_recipes_long.py has the
+"""Follows the guides in docs/guides/ whose servers start fast. test_guides_long.py has the
 others."""
 import pytest
 
