@@ -25,8 +25,9 @@ std::string endpoint_id(const std::string& ip, std::uint16_t port) {
     return config::to_string(config::HostPort{ip, port});
 }
 
-// Names the hidden cluster that resolves a cluster's sources ahead of time. No configured name has an '@'.
-// Returns an empty name if no source needs a lookup.
+// Returns the name of the hidden cluster with which prepare() looks up this cluster's endpoints ahead of
+// time. The name starts with '@', so it cannot collide with a configured name. Returns an empty name if all
+// endpoints are literal addresses, which need no lookup.
 std::string prefetch_name(const config::ClusterSettings& cluster) {
     if (cluster.discover) return "@" + config::to_string(*cluster.discover);
     std::string name;
@@ -195,7 +196,8 @@ class Discovery::Cluster final : private Timer {
     }
 
   private:
-    // A request is forwarded over the transport that its client used, so with TLS each leader appears twice.
+    // Adds the current leaders, if this cluster forwards to them. A forwarded request uses TLS only if its
+    // client did, so with TLS each leader is added twice: once in plain text, and once with TLS.
     void add_leaders(std::vector<EndpointAddress>& endpoints) const {
         const auto leaders = owner_->leaders_.find(settings_.name);
         if (leaders == owner_->leaders_.end()) return;
@@ -210,13 +212,16 @@ class Discovery::Cluster final : private Timer {
         endpoints.insert(endpoints.end(), secured.begin(), secured.end());
     }
 
-    // Passes the service's replicas to the roster, and returns whether the endpoints have changed.
+    // Passes the service's replicas to the roster, which decides which of them stay in use (roster.h).
+    // Returns true if the endpoints have changed.
     bool take_instances() {
         const Service* const from = service();
         if (from == nullptr || !from->instances) return false;
         const std::vector<std::string> before = roster_.endpoints();
         const bool retained_before = roster_.retained() > 0;
-        // Kubernetes knows which pods exist, so a pod that it no longer lists is never retained.
+        // The roster keeps using some replicas that vanish from the list, in case the source is wrong.
+        // Kubernetes reliably knows which pods exist, so start with an empty roster, which has nothing to
+        // keep.
         if (settings_.discover->kind == config::DiscoverKind::kKubernetes) roster_ = {};
         roster_.update(owner_->loop_.now(), *from->instances, owner_->health_.unhealthy(settings_.name));
         if (!retained_before && roster_.retained() > 0)
@@ -268,8 +273,9 @@ class Discovery::Cluster final : private Timer {
         set_ = std::move(set);
     }
 
-    // An address counts as listed as long as it is in the configuration or belongs to a DNS name that still
-    // exists.
+    // Sets `last_listed` on the endpoints whose DNS name no longer exists, which forbids new connections to
+    // them. An address is exempt if it is also in the configuration, or belongs to another DNS name that
+    // still exists.
     void mark_unlisted(std::vector<EndpointAddress>& endpoints) const {
         std::unordered_map<std::string_view, Instant> listed_until;  // by id
         for (const DnsSource& source : sources_) {
@@ -284,8 +290,9 @@ class Discovery::Cluster final : private Timer {
         }
     }
 
-    // Only the registry and gossip are known to list sidecars of the named service. Other sources may list
-    // any server, under any name.
+    // Makes requests name the expected service, so that a sidecar of another service rejects them
+    // (base/http/service_field.h). This applies only to the registry and gossip, which list sidecars by their
+    // service's name. Other sources may list any server, under any name.
     void name_service(std::vector<EndpointAddress>& endpoints) const {
         const std::optional<config::Discover>& source = settings_.discover;
         if (!source || (source->kind != config::DiscoverKind::kRegistry &&
@@ -426,8 +433,8 @@ void Discovery::start_clusters() {
         fresh.push_back(std::make_shared<Cluster>(*this, settings));
         if (known != clusters_.end()) fresh.back()->inherit(known->second->set());
         // A config version from a rollout starts with the endpoints that prepare() has found, even if there
-        // are none. If it kept the previous endpoints, a version with a wrong name would pass its canary
-        // phase.
+        // are none. If it inherited the previous version's endpoints instead, a version with a mistyped host
+        // or service name would still work during its canary phase, and be committed.
         const auto ahead = clusters_.find(prefetch_name(settings));
         if (ahead != clusters_.end()) fresh.back()->inherit(ahead->second->set());
         next[settings.name] = fresh.back();
@@ -533,7 +540,8 @@ std::vector<Readiness::Dependency> Discovery::dependencies(const std::set<std::s
         if (!clusters.contains(cluster.name)) continue;
         const auto running = clusters_.find(cluster.name);
         const Service* const from = running == clusters_.end() ? nullptr : running->second->service();
-        // Before a source's first result or failure, settled() already keeps the sidecar unready.
+        // Report only a source that has failed without ever delivering a result. A source that has not
+        // responded yet needs no entry, because settled() keeps the sidecar unready.
         if (from == nullptr || from->instances || from->failure.empty()) continue;
         out.push_back({.id = "source " + cluster.name,
                        .state = State::kDown,

@@ -11,8 +11,9 @@ constexpr Duration kLookupIntervalMax = std::chrono::seconds(5);
 // How long endpoints are kept after their DNS name disappears. Without a sidecar, open connections would
 // survive a brief error in a DNS zone, so Outrider must not interrupt that traffic either.
 constexpr Duration kMissingNameGrace = std::chrono::seconds(30);
-// New connections get a shorter grace period. Without a sidecar they would fail immediately, and the address
-// may already belong to another server.
+// How long new connections are still opened after the DNS name disappears. This is shorter than
+// kMissingNameGrace, because the address may already belong to another server, and because new connections
+// would fail immediately without a sidecar.
 constexpr Duration kNewConnectionGrace = std::chrono::seconds(5);
 
 }  // namespace
@@ -44,7 +45,8 @@ bool DnsRefresh::on_missing(Instant now) {
     return std::erase_if(endpoints_, is_lost) != 0 || (unlisted_ && !was_unlisted);
 }
 
-// The interval is long, so that sidecars with working endpoints add no load to a failing DNS server.
+// After a failure, wait for the longest interval, so as not to add load to a failing DNS server. next()
+// shortens the wait if no endpoint is healthy.
 void DnsRefresh::on_failure(Instant now) {
     last_lookup_ = now;
     interval_ = kLookupIntervalMax;

@@ -20,7 +20,8 @@ void InstanceRoster::update(Instant now, const Instances& listed, const std::set
     for (const auto& [address, state] : endpoints_) {
         if (!listed.contains(address)) lost.push_back(address);
     }
-    // Failing endpoints are removed first, so that the working ones stay.
+    // An endpoint is "lost" if it has vanished from the list. Only some lost endpoints may be removed
+    // (roster.h), so put the failing ones first, and keep those that still work.
     std::stable_partition(lost.begin(), lost.end(), [&](const auto& one) { return failing.contains(one); });
 
     // Removals from the last minute also count, so that several small losses cannot remove more than half of

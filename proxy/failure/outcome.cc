@@ -20,8 +20,9 @@ RequestOutcome outcome_of(const Ending& ending) {
 
 bool any_client_can_cause(const Ending& ending) {
     if (!ending.error || outcome_of(ending) != RequestOutcome::kFailure) return false;
-    // A real routing loop still raises an alert, because each earlier pass through this sidecar relays the
-    // 502.
+    // Listing kLoop here does not hide a real routing loop. A looping request passes through this sidecar
+    // several times. Only the last pass ends with kLoop; the earlier ones relay its 502 as an ordinary
+    // upstream error, which raises an alert.
     return ending.error == Failure::kLoop || ending.error == Failure::kDeadlinePassed ||
            !http::is_server_error(problem_for(*ending.error).status);
 }

@@ -118,8 +118,9 @@ void HealthChecker::Cluster::probe_ports(bool closes_listener) {
     if (!all_refuse) return;
     listens = false;
     if (!closes_listener) return;
-    // Once the listener is closed, no requests arrive that could reveal that the endpoints are down. Mark
-    // them as unhealthy now, so that a restarted service does not inherit their healthy state.
+    // The sidecar's listener closes while these endpoints are down, so no failing request will ever mark them
+    // as unhealthy. Mark them now. Otherwise, a restarted service would count as healthy before it has passed
+    // a check.
     for (const EndpointAddress& endpoint : *members_)
         health_->on_refused(*endpoint.health, "connection refused", checker_.loop_.now(),
                             checker_.loop_.wall());
@@ -158,7 +159,8 @@ void HealthChecker::Cluster::probe_restart(const EndpointAddress& endpoint) {
         restart.port.start(endpoint.address, checker_.loop_.now() + connect_timeout_);
         return;
     }
-    // A successful check on another port does not show that the endpoint's own port responds.
+    // If the check goes to another port, passing it does not show that the endpoint's own port responds. The
+    // next call then probes that port.
     const bool decides = !checks_other_port(settings_, endpoint);
     restart.check =
         start_probe(checker_.loop_, settings_, endpoint, question_.protocol,
@@ -176,7 +178,7 @@ void HealthChecker::Cluster::probe_closing(const EndpointAddress& endpoint) {
         health_->end_probe(*health, refusal != nullptr);
         closing_probes_.erase(health.get());
     };
-    // The target has no TLS options, because a handshake would send bytes.
+    // Connect without TLS, because this probe must send no bytes, not even a handshake.
     closing_probes_[endpoint.health.get()] = http::fetch(
         checker_.loop_, {.server = endpoint.address},
         {.connect_timeout = connect_timeout_, .connect_only = true, .stay_open = filters::kProbeTime},

@@ -79,8 +79,8 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
-        // An endpoint stays unhealthy until healthy_after checks have passed. Until then, keep the reason for
-        // the last failure.
+        // `reason` is empty if this check passed. The endpoint may still be unhealthy, because it needs
+        // healthy_after successful checks, so keep the reason for the last failure.
         const bool failed = !healthy && !reason.empty();
         if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
             log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
@@ -118,7 +118,8 @@ void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
         endpoint.unhealthy_reason_.clear();
         endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
                        EndpointHealth::kMisdirected | EndpointHealth::kBusy);
-        // A new generation closes the idle connections, which could keep a stopping program from exiting.
+        // Advancing the generation makes the workers close their idle connections to the endpoint. Those
+        // connections could keep a stopping program from exiting.
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         version_.fetch_add(1, std::memory_order_release);
     }
@@ -168,7 +169,8 @@ void ClusterHealth::end_probe(EndpointHealth& endpoint, bool refused) {
 }
 
 void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
-    // No other member can serve a leader's partitions, so avoiding the leader would only fail their requests.
+    // Ignore an operator's request to avoid an endpoint if this cluster forwards to leaders. No other member
+    // can serve a leader's requests, so they would all fail.
     if (name_.ends_with(kLeaderSuffix)) return;
     {
         const std::lock_guard lock(mutex_);
@@ -228,8 +230,8 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
     {
         const std::lock_guard lock(mutex_);
         const bool misdirected = refusal == Refusal::kMisdirected;
-        // Connection attempts time out when the accept queue is full, so an endpoint that still responds to
-        // other requests is only busy.
+        // A connection attempt also times out if the endpoint's accept queue is full. If the endpoint still
+        // responds to other requests, mark it as merely busy.
         const bool busy = refusal == Refusal::kTimeout && checked_ && endpoint.responded_.load();
         // Ignore a refusal if the endpoint's state already reflects it.
         const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy() && !endpoint.busy();

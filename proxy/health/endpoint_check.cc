@@ -9,10 +9,11 @@
 namespace outrider::proxy {
 
 namespace {
-// A prober's result is valid for this many check intervals.
+// The "prober" is the sidecar that runs a shared health check for all replicas, and gossips the result. That
+// result is valid for this many check intervals.
 constexpr int kProberResultIntervals = 3;
-// Each sidecar checks an unhealthy endpoint itself after this many intervals. Otherwise, a prober that cannot
-// reach the endpoint would keep it unhealthy for all sidecars.
+// Even while the prober reports an endpoint as unhealthy, each sidecar checks it itself after this many
+// intervals. Otherwise, a prober that cannot reach the endpoint would keep it unhealthy for all sidecars.
 constexpr int kRecheckIntervals = 10;
 // While a cold standby's program starts, it is checked at least this often, because all of the group's
 // requests are waiting for it.
@@ -167,11 +168,13 @@ void HealthChecker::Check::send_probe() {
         return;
     }
 
-    // Report a failure as soon as a check is late. The other sidecars need a full timeout to confirm it, and
-    // this lets them start early.
+    // If the previous probe is still unanswered, gossip a failure now instead of after its timeout. The other
+    // sidecars confirm a failure with their own probes, which takes a full timeout, so this lets them start
+    // early.
     if (shared() && !probes_.empty()) checker_.sharing_.publish(subject_, /*healthy=*/false);
-    // With overlapping probes, a single timeout can make the endpoint unhealthy. Forget the responses so far,
-    // or they would make an endpoint that has since frozen look merely busy.
+    // With overlapping probes, a single timeout can make the endpoint unhealthy. It then counts as merely
+    // busy if it has responded to requests. Forget the responses from before this probe, so that an endpoint
+    // that has since frozen is not mistaken for a busy one.
     if (may_overlap() && probes_.empty() && detector_.healthy()) health_->take_responded();
 
     probed_at_ = now;
@@ -258,8 +261,9 @@ void HealthChecker::Check::on_result(Probes::iterator probe, ProbeResult result,
     } else if (!reason.empty() && result != ProbeResult::kTimedOut) {
         only_timeouts_ = false;
     }
-    // A busy endpoint must stay in that state until healthy_after checks have passed. Otherwise, it would
-    // stop getting requests while it recovers.
+    // A busy endpoint is unhealthy, but still gets requests while no other endpoint is usable. Count a passed
+    // check as a response, so that the endpoint stays busy until healthy_after checks have passed. Otherwise,
+    // it would stop getting requests while it recovers.
     const bool responds = health_->take_responded() || (reason.empty() && health_->busy());
     cluster_.health()->record_check(
         *health_, detector_.healthy(), reason, now, checker_.loop_.wall(),

@@ -96,8 +96,8 @@ Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& s
         why = "connection refused";
     }
 
-    // A single probe cannot tell how long the service has been down, so the outage affects readiness
-    // immediately, without waiting for `hold`.
+    // If the port is not probed periodically, it is unknown how long the service has been down. Let the
+    // outage affect readiness immediately, without waiting for `hold`.
     if (!watched && !cluster.checked() && cluster.listens == false) hold = Duration(0);
     if (state == State::kDown && paused_.contains(settings.name)) state = State::kPaused;
     return {.id = "cluster " + settings.name,

@@ -40,14 +40,15 @@ int half_open(int fd, const uv::SocketAddress& address) {
     ::setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof off);
     ::setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     if (::connect(fd, address.raw(), address.size()) == 0) return 0;
-    // A listening Unix stream socket rejects a datagram socket with this error, without the server noticing.
+    // For a Unix address, `fd` is deliberately a datagram socket. Connecting it to a listening stream socket
+    // fails with EPROTOTYPE, which shows that the server listens without the server noticing.
     if (errno == EPROTOTYPE) return 0;
     if (errno != EINPROGRESS) return errno;
     if (!connect_has_ended(fd, kHandshakeMillisMax)) return ETIMEDOUT;
     socklen_t size = sizeof error;
     ::getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &size);
-    // A socket connects to itself if it gets the closed target port as its local port. That can happen in the
-    // ephemeral range, which includes gRPC's 50051.
+    // If nothing listens on the target port, the kernel may pick that same port as the local port, and the
+    // socket then connects to itself. That can happen for ports in the ephemeral range, such as gRPC's 50051.
     if (error == 0 && uv::local_address(fd).port() == address.port()) return ECONNREFUSED;
     return error;
 }
@@ -63,7 +64,8 @@ std::optional<bool> is_listening(const uv::SocketAddress& address) {
     const int error = fd < 0 ? errno : half_open(fd, address);
     if (fd >= 0) ::close(fd);
     if (error == 0) return true;
-    // A host without IPv6 reports the same error as one without a free local port.
+    // EADDRNOTAVAIL usually means that no local port is free, which makes the probe inconclusive. For an IPv6
+    // address, it may also mean that the host has no IPv6, so treat it as "not listening".
     const bool no_ipv6 = error == EADDRNOTAVAIL && address.raw()->sa_family == AF_INET6;
     if (error == ETIMEDOUT || (uv::is_resource_shortage(-error) && !no_ipv6)) return std::nullopt;
     if (address.is_localhost) return is_listening(ipv6_loopback(address));
@@ -90,10 +92,10 @@ bool HalfCloseProbe::poll(Instant now) {
     char byte = 0;
     const ssize_t size = ::recv(fd_, &byte, 1, 0);
     if (size >= 0 || errno != EAGAIN) {
-        // Any received byte, such as the preface that an HTTP/2 server sends first, shows that a server is
-        // running. A single reset is inconclusive, because a listener that closes resets its queued
-        // connections. A closed listener would refuse the next connection, though, so two resets in a row
-        // also mean that a server is running.
+        // The probe passes in three cases. First, the server sent a byte, such as an HTTP/2 preface. Second,
+        // it closed the connection in response to our FIN. Third, it reset the connection after our FIN twice
+        // in a row. One reset is not enough, because a listening socket that closes resets its queued
+        // connections; but it would then refuse the next connection instead of resetting it.
         const bool passed = size > 0 || (stage_ == Stage::kFinSent && (size == 0 || was_reset_));
         close();
         was_reset_ = stage_ == Stage::kFinSent;

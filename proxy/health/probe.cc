@@ -107,8 +107,8 @@ bool is_expected(int status, const config::HealthSettings& settings) {
 ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings,
                          bool has_text) {
     if (response.failure) return judge_failed_probe(*response.failure);
-    // The caller has already handled a rejection for reaching the wrong service, so any response passes a TCP
-    // probe.
+    // A TCP probe sends a request only to find out whether another service has taken over the address. The
+    // caller has already handled that case, so any response passes.
     if (settings.kind == config::HealthKind::kTcp) return {};
     if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
@@ -207,7 +207,9 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             }
             target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
             request.connect_only = true;
-            // A TLS handshake already shows that the service is behind the port.
+            // An endpoint that is down must also keep the connection open for a while, because a port
+            // forwarder accepts connections even if the service behind it is down. With TLS, the handshake
+            // already shows that the service is there.
             if ((endpoint.health->unhealthy() || endpoint.health->cold()) &&
                 endpoint.tls.mode == tls::Mode::kOff && !other_port)
                 request.stay_open = filters::kProbeTime;

@@ -38,8 +38,8 @@ void Readiness::observe(const Facts& facts, Instant now) {
 
     all_reasons_ = sidecar_reason_;
     const auto add = [&](const std::string& why) {
-        // A `refusal`, such as a drain, hides the other reasons, because the service of a draining sidecar is
-        // expected to stop.
+        // While the sidecar itself refuses traffic (`refusal`), as during a drain, omit all other reasons.
+        // They would be misleading, because the service is expected to stop too.
         if (!why.empty() && facts.refusal.empty()) all_reasons_ += (all_reasons_.empty() ? "" : "; ") + why;
     };
     add(facts.alone);

@@ -1,4 +1,5 @@
-// Sends a batched call, and gives each part (one client's request) its share of the response.
+// Sends a batched call, and splits its response among the parts. A "part" is one client's request, and its
+// "item" is what that request adds to the call's body. batch_layer.h defines the other terms.
 #include <algorithm>
 
 #include "base/bytes.h"
@@ -12,7 +13,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// A batch is not notified when a client disconnects but its request continues, so it has to poll.
+// How often a batch checks whether any of its clients is still connected. It has to poll, because a part may
+// continue after its client disconnects, and the batch is not told.
 constexpr Duration kBatchClientsCheckInterval = std::chrono::seconds(1);
 
 constexpr std::string_view kRefusedWithOthers =
@@ -46,8 +48,9 @@ BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, 
     slots_.reserve(parts.size());
     for (Part* const part : parts) {
         part->enter(*this, outcome);
-        // The body as received may be missing the timestamps that were added to the item. A resent item needs
-        // the same timestamps to overwrite its first copy, so a shared call discards the body as received.
+        // `received` is the client's original body, which a call with a single part may forward unchanged.
+        // Discard it once the part shares a call. It lacks the timestamps that were added to the item, and an
+        // item that is resent alone needs the same timestamps to overwrite its first copy.
         if (parts.size() > 1 || !layer->settings_.keeps_format()) part->item.received.clear();
         slots_.push_back({part, part->request, std::move(part->item), part->target});
     }
@@ -142,9 +145,9 @@ void BatchLayer::Batch::compose_body() {
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
 
-    // Do not report kSent to the parts. An exchange whose client has disconnected cancels its request soon
-    // after kSent, and that request's item would then be missing if the call is rejected and resent in
-    // halves.
+    // If the call may be rejected and resent in halves (send_halves()), hide kSent from the parts. An
+    // exchange whose client has disconnected cancels its request soon after kSent, so that request's item
+    // would be missing from the resend.
     if (progress == Progress::kSent && may_need_halves()) {
         progress = Progress::kSending;
         layer_->worker_.loop().schedule(clients_check_timer_, kBatchClientsCheckInterval);
@@ -179,8 +182,8 @@ void BatchLayer::Batch::abandon(const Part& part) {
     }
 
     if (request_->sent) {
-        // The part that left may have reported an unknown outcome to its store. Its item stays in the body,
-        // so the call must not be retried.
+        // The departing part may have told its key store that its outcome is unknown. Its item cannot be
+        // removed from the body anymore, so forbid a retry, which would send that item again.
         request_->repeatable = false;
         part.request->outlives_client = true;
     } else {
@@ -193,8 +196,8 @@ void BatchLayer::Batch::abandon(const Part& part) {
     expire_unless_awaited();
 }
 
-// No new retry is scheduled after this. A retry that is already scheduled still includes the part, because
-// the outcome of the part's idempotency key would otherwise stay unknown.
+// Setting `late` forbids further retries of the call. A retry that is already scheduled still goes ahead with
+// this part's item, because its response can settle the outcome of the part's idempotency key.
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     request_->late = true;
     copy_log_fields(*part.request);
@@ -217,7 +220,8 @@ void BatchLayer::Batch::expire_unless_awaited() {
         layer_->worker_.loop().schedule(call_deadline_, Duration(0));
 }
 
-// A call without a total time limit continues after the route's timeout, but no longer blocks its queue.
+// If the call has no total time limit and a client is still waiting, let the call continue, but stop it from
+// blocking its queue. Otherwise, time the call out.
 void BatchLayer::Batch::on_call_deadline() {
     if (!request_->context.time_left && std::ranges::any_of(slots_, &Slot::awaited)) {
         unblock_queue();
@@ -356,8 +360,9 @@ void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
     split_response();
 }
 
-// Formats response headers as http::serialize_head() does. The headers in `own`, and `content_type` unless it
-// is empty, replace those of the call's response. Set-Cookie is the exception: both sets of values are kept.
+// Formats one part's response headers as http::serialize_head() does. It starts from the headers of the
+// call's response. Headers in `own` replace those of the same name, except that Set-Cookie values are added.
+// A nonempty `content_type` replaces the call's Content-Type.
 std::string BatchLayer::Batch::head_text(int status, std::string_view content_type, const Fields& own) const {
     std::string out(http::reason_phrase(status));
     out += "\r\n";
@@ -423,10 +428,11 @@ void BatchLayer::Batch::on_refused() {
     }
 }
 
-// Returns the parts to the queue, which sends them in two smaller calls. Repeated halving isolates
-// a bad item.
+// Returns the parts to the queue, which sends them in two smaller calls. Repeated halving isolates a bad
+// item.
 void BatchLayer::Batch::send_halves() {
-    // The call counts as not executed, except with InfluxDB, which stores the valid lines of a rejected call.
+    // The rejected call counts as not executed, unless an earlier attempt may have been executed, or the
+    // server is InfluxDB, which stores the valid lines of a rejected call.
     not_executed_ = !request_->other_attempt_sent && layer_->settings_.format != BatchFormat::kInflux;
     std::vector<filters::BatchQueue::Member> members;
     for (Slot& slot : slots_) {
@@ -453,8 +459,8 @@ bool BatchLayer::Batch::inflate_response() {
     return true;
 }
 
-// Records for each target whether its response could be split. Call this directly after
-// BatchSplitter::split(), which sets surplus().
+// Records for each part's target (host, path and query) whether the response could be split. Call this
+// directly after BatchSplitter::split(), which sets surplus().
 void BatchLayer::Batch::record_proof(bool split) {
     const filters::SplitProofs::Response response{.split = split,
                                                   .shared = slots_.size() > 1,

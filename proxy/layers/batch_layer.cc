@@ -17,8 +17,8 @@ namespace {
 // A queue is not notified when another endpoint becomes usable, so it has to poll.
 constexpr Duration kEndpointsCheckInterval = std::chrono::milliseconds(100);
 
-// Only a longer wait raises the backlog alert. Shorter waits are normal with a server that flushes once a
-// second.
+// The backlog alert is raised once a request has waited this long in a queue. Shorter waits are normal with a
+// server that flushes once a second.
 constexpr Duration kBacklogWait = std::chrono::seconds(2);
 
 std::string describe_limit(filters::BatchQueue::Limit limit, const config::BatchSettings& settings) {
@@ -30,8 +30,9 @@ std::string describe_limit(filters::BatchQueue::Limit limit, const config::Batch
                        settings.max_in_flight ? std::to_string(*settings.max_in_flight) : "1 to 4");
 }
 
-// Returns a timestamp in nanoseconds. Each request in this process gets a different microsecond, and the last
-// three digits are random, to avoid collisions between sidecars.
+// Returns a timestamp in nanoseconds for InfluxDB lines that have none. Points of one series with equal
+// timestamps would overwrite each other, so each request in this process gets a different microsecond. The
+// last three digits are random, to avoid collisions between sidecars.
 std::int64_t distinct_unix_nanos(WorkerContext& worker) {
     // If the last timestamp is further ahead than this, the clock was set back.
     constexpr std::int64_t kAheadMicrosMax = 60'000'000;
@@ -53,8 +54,8 @@ filters::FormatLimits limits_of(const config::BatchSettings& settings) {
     return {.member_bytes_max = settings.max_bytes, .response_bytes_max = Bytes{BatchLayer::kResponseMax}};
 }
 
-// A response may echo an item inside additional levels of nesting. One deeply nested item must not make the
-// whole response unreadable.
+// Allows twice as much nesting in a response as in a request, because a response may echo an item inside
+// additional levels. Otherwise, one deeply nested item could make the whole response unreadable.
 filters::FormatLimits response_limits_of(const config::BatchSettings& settings) {
     filters::FormatLimits limits = limits_of(settings);
     limits.depth_max *= 2;
@@ -117,8 +118,8 @@ void BatchLayer::Group::set_stalled(bool is_stalled) {
         part->sink().on_progress(is_stalled ? Progress::kWaiting : Progress::kSending);
 }
 
-// On a weighted route, each call picks its cluster at random, so the cluster with the most endpoints is used
-// here.
+// On a weighted route, each call picks its cluster at random. The count is then that of the cluster with the
+// most usable endpoints.
 filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const Request& request = *waiting.begin()->second->request;
     if (request.hooks && request.hooks->required_endpoint()) return {};
@@ -127,13 +128,14 @@ filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
         return !one->address.health || one->address.health->usable();
     };
 
-    // Unhealthy endpoints get calls below the panic threshold, and when only busy endpoints are left.
+    // True if a cluster sends calls to unhealthy endpoints. It does so below its panic threshold, or when
+    // only busy endpoints are left.
     bool uses_unhealthy = false;
     for (std::size_t i = 0; i < request.route->clusters.size(); ++i) {
         if (!request.route->pick && i != request.context.choice) continue;
         const std::size_t index = request.route->clusters[i];
-        // All requests in a group have the same hash key and therefore use one endpoint, unless the hash key
-        // is the client's address.
+        // With a `hash_key`, all requests in a group have the same key, so they all go to one endpoint. The
+        // exception is a key that is the client's address, which may differ within a group.
         const auto& hashed = request.configuration->shared->clusters[index].settings->hash_key;
         const bool sticks = hashed && hashed->kind != config::Selector::Kind::kSource;
         WorkerCluster& cluster = *request.configuration->clusters[index];
@@ -263,8 +265,9 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
-    // A server that does not number its results may omit the array when it responds to a single string. Such
-    // requests therefore count as a separate target, whose responses must separately prove to be splittable.
+    // A body may hold a single string instead of an array of items. A server that does not number its results
+    // may then respond without an array, too. Such requests therefore count as a separate target, so that the
+    // layer learns separately whether their responses can be split.
     target = filters::key_hash(
         fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
                     context.authority, filters::without_parameters(context.target, settings.ignore_query)));
@@ -276,8 +279,8 @@ void BatchLayer::Part::on_whole_body() {
 
     if (plain || (settings.keeps_format() && item.text != body)) item.received = body;
 
-    // Fail the request instead of sending it alone, which would use the same memory and also open another
-    // connection to a stalled server.
+    // If the memory budget has no room for the item, fail the request. Sending it alone would use the same
+    // memory, and would also open another connection to a stalled server.
     if (!charge_item()) {
         fail({Failure::kBatchFull});
         return;
@@ -291,9 +294,12 @@ void BatchLayer::Part::on_whole_body() {
     queue(decision.rest);
 }
 
-// A part is never evicted, because it is waiting for the service. A stalled route must leave memory for other
-// routes, so it stops queuing once the budget is half full. A route whose parts are still within its own
-// share may queue until the budget is full, so that slow clients on other routes cannot lock out its writes.
+// Charges the item to the memory budget, or returns false if there is no room.
+//
+// A waiting part cannot be evicted, so a route with a stalled service could take the memory that other routes
+// need. A route therefore stops queuing once the budget is half full. However, while its parts use at most an
+// eighth of the worker's share, it may queue until the budget is full, so that slow clients on other routes
+// cannot lock it out.
 bool BatchLayer::Part::charge_item() {
     Budget& budget = loop().budget();
     const std::size_t item_bytes = item.text.capacity() + item.received.capacity();
@@ -340,8 +346,9 @@ void BatchLayer::Part::queue(std::string_view rest) {
     layer_->mark_changed(group_);
     begin_waiting();
 
-    // The item now holds the data, so the body can be freed, with two exceptions. A guarded request may have
-    // to go to another leader, and a request with an idempotency key starts over if a duplicate displaces it.
+    // The item now holds the data, so free the body, unless the request may have to start over. A guarded
+    // request may be redirected to another leader, and a request with an idempotency key starts over if a
+    // duplicate claims the key while this request waits.
     if (request->branch != Request::Branch::kLeader && !request->owns_key())
         request->body.release_retry_buffer();
 }
@@ -417,8 +424,8 @@ void BatchLayer::Part::expire() {
 }
 
 // Attributes a timeout to the queue if the part spent more time there than in its call. With a backlog, most
-// parts are sent just before they time out, so it would be wrong to blame the call. A deadline set by the
-// client is excluded, because it may be arbitrarily short.
+// parts are sent just before they time out, so it would be wrong to blame the call. The queue is not blamed
+// if the client set the deadline, which may be arbitrarily short.
 Failed BatchLayer::Part::with_cause(Failed failed) const {
     const bool queue_may_be_cause = group_ && !group_->stalled && !request->client_set_deadline();
     const Instant sent = left_queue_.value_or(loop().now());

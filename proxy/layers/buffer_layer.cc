@@ -29,8 +29,9 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
 }  // namespace
 
 ResponseHandle BufferLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    // The sidecar that forwarded this request has already buffered the body. Reading the body here would send
-    // that sidecar the go-ahead signal, which would make it discard its retry buffer too early.
+    // Do not buffer a request from another member of the leadership group, which has already buffered it.
+    // Reading the body here would also send that member the go-ahead (request_body.h) too early: the member
+    // would discard its copy of the body, although it might still have to resend the request.
     if (request->context.from_member) return next_->handle(request, sink);
     if (request->body.complete() || request->context.grpc || request->head().upgrade)
         return next_->handle(request, sink);

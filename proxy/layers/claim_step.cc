@@ -86,8 +86,9 @@ struct ClaimStepChooser {
     }
 
     ClaimStep without_response(const idempotency::Conflict& done) const {
-        // A webhook sender retries until it gets a 2xx, so respond with one. A key that an operator has
-        // resolved may have no status.
+        // The request was executed, but its response is not stored. A webhook sender retries until it gets a
+        // 2xx, so replay the stored status if it is one. Otherwise use 200, as for a key that an operator
+        // resolved without a status.
         if (policy == KeyPolicy::kWebhook) {
             const std::uint16_t status = done.status / 100 == 2 ? done.status : 200;
             return idempotency::Replay{status, status_only_response(status)};

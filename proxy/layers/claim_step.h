@@ -1,7 +1,7 @@
 // Decides what happens to a request after the key store has responded to the claim of its idempotency key.
 // IdempotencyLayer carries out the decision. The function reads no clock and does no I/O.
 //
-//   the key is                  kAtMostOnce and kExactlyOnce         kWebhook           kContent
+//   the key is                  kAtMostOnce and kExactlyOnce   kWebhook           kContent
 //   granted                     forward                        forward            forward
 //   done, with a response       replay                         replay             replay
 //   done, without one           409                            replay a 2xx       409

@@ -117,7 +117,8 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
         const std::string_view text = request_->body.text();
 
-        // The parser frees its memory within this event, so the budget only has to cover it now.
+        // Check that the budget has room for parsing the body. The reservation is released at once, because
+        // the parser frees its memory within this event.
         const std::size_t parser_bytes = settings().content() ? 0 : memory_to_read(text);
         if (!request_->reserve_bytes(parser_bytes)) {
             on_body_refused(/*too_large=*/false);
@@ -176,7 +177,8 @@ ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& si
         return ResponseHandle(new StoppedRequest(*this, request, sink, std::move(*stop)));
     }
 
-    // A batched call has no idempotency key, so the upstream could not recognize its retry as a duplicate.
+    // If the upstream deduplicates requests by their idempotency key, a request with a key is safe to retry.
+    // A batched request is not, because the batched call carries no key.
     const filters::Context& context = request->context;
     if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context)) {
         request->repeatable = true;

@@ -44,7 +44,8 @@ bool may_wait_for_go_ahead(const http::RequestHead& head) {
 
 }  // namespace
 
-// Pins a call to the leader. Failing with kNotLeading makes the layer start a new call.
+// Makes a call use the leader as its only endpoint (see call_hooks.h). If a check fails with kNotLeading, the
+// layer looks for the leader again and starts a new call.
 class ForwardLayer::Hooks final : public CallHooks {
   public:
     Hooks(const Request& request, WorkerCluster& cluster)
@@ -151,8 +152,8 @@ class ForwardLayer::Hooks final : public CallHooks {
     bool is_probe_ = false;
 };
 
-// Alternates between waiting for a leader and calling that leader, until a response begins or
-// the request fails.
+// Alternates between waiting for a leader and calling that leader, until a response begins or the request
+// fails.
 class ForwardLayer::ForwardedRequest final : public Relay {
   public:
     ForwardedRequest(ForwardLayer& layer, const Ref<Request>& request, ResponseSink& sink)
@@ -237,8 +238,9 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
     loop().schedule(leader_check_timer_, std::min(left, kLeaderCheckInterval));
 }
 
-// While the body waits for the leader's go-ahead signal, it is neither complete nor blocked, so the
-// connection's own timeouts do not run. Without this deadline, the request could wait indefinitely.
+// Limits the wait for the go-ahead, the 102 response with which the leader asks for the rest of the body
+// (request_body.h). The connection's own timeouts do not run during that wait, because the request is neither
+// completely sent nor blocked on a write.
 void ForwardLayer::ForwardedRequest::arm_go_ahead_deadline() {
     if (request_->body.complete()) return;
     const Duration limit = request_->read_timeout(request_->cluster());
@@ -271,8 +273,8 @@ bool ForwardLayer::ForwardedRequest::decide_retry(Failure failure) {
     if (failure == Failure::kNotLeading) return true;
     hooks_->count_wait();
     if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
-    // If there is no new leader, kLeaderLost is reported only after `hold` has expired, so the request must
-    // not wait again.
+    // Retry after kLeaderLost only if a new leader is known. Without one, kLeaderLost means that `hold` has
+    // already expired, so the request must not wait again.
     const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
                       (failure == Failure::kLeaderLost && hooks_->knows_leader());
     if (!lost || !may_repeat_at_next_leader(*request_)) return false;

@@ -37,7 +37,9 @@ bool speaks_grpc(const Request& request) {
 idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
     const filters::Context& context = request.context;
     const std::string& service = context.node->service;
-    // The store compares the paths of exclusive keys, so these must be complete and spelled alike.
+    // For an exclusive key (a random UUID on an exactly-once route), the store compares the paths of
+    // requests. The label must then use the route's spelling of the path, and must not truncate the path
+    // without adding a digest.
     const bool respelled = exclusive && !context.route_spelling.empty();
     return {.route = request.route->settings->name,
             .key = std::string(context.key->text),
@@ -58,8 +60,10 @@ std::optional<std::string_view> sent_content_type(const http::RequestHead& head)
     return std::nullopt;
 }
 
-// A store may deliver thousands of replays in one event, and eviction runs only between events. Large replays
-// are rejected first, so that they cannot exhaust the memory budget and cause new requests to be rejected.
+// Returns false if memory is too short to replay a response of this size. The larger the response, the
+// earlier it is rejected. Eviction cannot be relied on here: it runs only between events, and a store may
+// deliver thousands of replays in one event. They could exhaust the memory budget and cause new requests to
+// be rejected.
 bool has_room_for_replay(const Budget& budget, std::size_t bytes) {
     if (bytes <= http::kStreamBytes) return true;
     return !budget.above(bytes > BodyQueue::kSmallMax ? Budget::Level::kEviction
@@ -218,17 +222,19 @@ void IdempotentRequest::ask_store() {
         const filters::IdempotencyKey& key = *request_->context.key;
         keyed_.end_user = key.end_user;
         keyed_.label.key = key.end_user.hex();
-        // A stored response must not be replayed after execute_copy() has rejected it. Nor may it be replayed
-        // if the sender has since made a write that the store has missed.
+        // The store does not replay a response that is older than stale_after. Use that to skip a response
+        // that execute_copy() has already rejected, or one from before a write by this user that the store
+        // was not told about (user_write_layer.h).
         const auto& missed_writes = request_->route->idempotency->store->missed_writes;
         terms.stale_after = key.cookie_changed ? Duration(0) : missed_writes.time_since(key.end_user, now());
     }
     store().claim(*this, keyed_, terms, now());
 }
 
-// Executes a duplicate, because the stored response may belong to another anonymous user. The request claims
-// the key again, so that its own duplicates are recognized. It does so only once; otherwise, many anonymous
-// users would be served one at a time.
+// With content-based deduplication, executes an apparent duplicate whose stored response sets a cookie that
+// may belong to another anonymous user. The request claims the key again, so that its own duplicates are
+// recognized. If it then meets another such response, it is forwarded without a claim. Claiming again and
+// again would make anonymous users with identical requests wait for each other.
 void IdempotentRequest::execute_copy() {
     if (request_->context.key->cookie_changed) {
         forward_unprotected();
@@ -239,7 +245,8 @@ void IdempotentRequest::execute_copy() {
 }
 
 void IdempotentRequest::on_body_refused(bool too_large) {
-    // The rest of an upload waits in its connection until the key is claimed.
+    // A body that is too large to buffer is not an error. Claim the key based on the start of the body, and
+    // leave the rest unread until then.
     if (too_large) {
         claim();
         return;
@@ -273,8 +280,9 @@ void IdempotentRequest::take_result(const idempotency::ClaimResult& result) {
         return;
     }
 
-    // Before a reload, a broader route may have computed the fingerprint from the path as the client wrote
-    // it. Repeat the claim with that path, so that a valid retry is not rejected as a mismatch.
+    // This fingerprint used the route's spelling of the path. The original request may have matched a
+    // different route before a reload, and been fingerprinted with the path as the client wrote it. Repeat
+    // the claim with the client's spelling, so that a valid retry is not rejected as a mismatch.
     if (std::holds_alternative<idempotency::Mismatch>(result) && !spelling_.empty()) {
         spelling_ = {};
         claim();
@@ -304,8 +312,9 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     start_inner(*layer_.next_);
 }
 
-// A route that fails open keeps its claims while it waits. If it released a key and the store then failed,
-// all waiting duplicates of that key would be executed.
+// A request normally releases its claim while it waits to be sent, and claims the key again later
+// (claim_state.h). On a route that fails open, it keeps the claim: if the store failed after the release, the
+// request and all its waiting duplicates would be executed.
 bool IdempotentRequest::prepare_to_send(SendTime when) {
     const bool keeps_claim = rules_of(policy_).on_wait == PolicyRules::kKeepClaim ||
                              settings().on_store_error == config::OnStoreError::kForward || request_->late;
@@ -314,8 +323,9 @@ bool IdempotentRequest::prepare_to_send(SendTime when) {
     return claim_.may_send();
 }
 
-// Drops waiting duplicates whose clients have disconnected. Otherwise, a client that keeps timing out would
-// fill the queue with duplicates of one request. The oldest is kept, because it is closest to the front.
+// Drops earlier requests with the same key that are still waiting to be sent, and whose clients have
+// disconnected. Otherwise, a client that keeps timing out and retrying would fill the cluster's queue. The
+// oldest request is kept, because it is closest to the front of that queue.
 void IdempotentRequest::drop_abandoned_copies() {
     const auto oldest = layer_.owners_.lower_bound(keyed_.key);
     if (oldest == owners_entry_) return;
@@ -403,12 +413,13 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
             execute_copy();
             return;
         }
-        // This anonymous user now has the new cookie, so a later request with the old cookie is not a
-        // duplicate.
+        // The replay gives this user the new cookie. A later request with the old cookie must come from
+        // someone else, so tell the store not to treat it as a duplicate.
         if (!buffer_.client_left()) invalidate_own_end_user();
     }
 
-    // A request that owns the key still counts as executed if it gets the response stored with its own mark.
+    // With response_of_mark, this request was executed itself, and gets the response that its handler passed
+    // to outrider.mark(). It does not count as a duplicate.
     if (!response_of_mark)
         request_->context.key_outcome = waited_for_duplicate_ ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kReplayed);
@@ -427,8 +438,8 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
 
 void IdempotentRequest::forward_without_store() {
     if (policy_ == KeyPolicy::kContent) {
-        // The store has missed this write, so it might still replay the user's earlier response (see
-        // user_write_layer.h).
+        // The store does not know about this write. It might therefore mistake the user's next request for a
+        // duplicate of one from before the write (see user_write_layer.h).
         request_->route->idempotency->store->missed_writes.add(request_->context.key->end_user, now());
         invalidate_own_end_user();
     }

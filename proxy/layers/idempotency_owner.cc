@@ -14,8 +14,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// If a stream cannot be stored and its client has disconnected, it gets this long to finish before it is
-// closed. A large unary gRPC response looks like a stream, and its status arrives only at the end.
+// A stream that is too large to store, and whose client has disconnected, gets this long to finish before it
+// is closed. It may really be a large unary gRPC response, whose status arrives only at the end.
 constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
 
 // Returns true if the upstream sidecar reports that an attempt with this idempotency key may still be
@@ -33,8 +33,8 @@ bool is_stream_type(std::string_view type) {
            grpc::is_web_type(type);
 }
 
-// With on_unknown = "exactly-once", the service must call outrider.mark() last in its transaction. This
-// function counts and logs a call that came too `early`, or else a missing call.
+// With on_unknown = "exactly-once", the service must call outrider.mark() last in its transaction. Counts and
+// logs a violation of that rule: the mark came too early if `early` is true, and was missing otherwise.
 void count_wrong_mark(const Request& request, WorkerContext& worker, bool early) {
     const RouteEntry& route = *request.route;
     const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;
@@ -72,12 +72,13 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
     decide(OwnerEvent::kHead);
     buffer_.add_head(head);
 
-    // A response without a body consists only of its headers, so the headers are withheld until the store has
-    // recorded the response, as the last byte of a body would be.
+    // The client must not get a complete response before the store has recorded it. If there is no body, the
+    // headers alone would complete the response, so they must not be streamed.
     if (response_.grpc_status || !buffer_.expects_body()) return;
 
-    // The response stored with a mark can replace a server error, but only if the error has not begun
-    // streaming to the client.
+    // If the handler committed a mark and then returned a server error, the client should get the response
+    // stored with the mark instead. That is possible only if the error has not begun streaming to the client,
+    // so hold the error back even if it is slow.
     const bool mark_may_overrule = head.status >= 500 && !response_.is_stream &&
                                    rules_of(policy_).on_server_error == PolicyRules::kAskMark;
     if (buffer_.too_large()) {
@@ -116,15 +117,15 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     finish_if_ready();
 }
 
-// Reports the failure to the store before sending the error to the client. The exception is a client that has
-// already received part of the response, which is aborted immediately.
+// Reports the failure to the store before sending the error to the client. If the client has already received
+// part of the response, it does not wait for the store, and the response is aborted immediately.
 void IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
     buffer_.cancel_timer();
 
-    // An unsent upload may still go to another leader, so the body bytes that arrive while the failure is
-    // being reported must be kept.
+    // The failed call would discard any further body bytes. Release it so that they are kept, because an
+    // unsent upload may still go to another leader once the store has recorded the failure.
     if (!request_->body.complete()) release_inner();
     if (claim_.is_owner()) decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
     if (buffer_.streaming()) {
@@ -223,9 +224,9 @@ void IdempotentRequest::finish_if_ready() {
 
 // ---- timeouts and client disconnects ----------------------------------------------------------------------
 
-// Returns true if the timeout does not apply to this request. As for a request without an idempotency key,
-// the default timeout does not interrupt a stream or an upload. An upload may then send bytes after
-// attempt_end, which is safe only if a retry cannot take over its key.
+// Returns true if the request may continue past its timeout. The default timeout does not interrupt a
+// streamed response or an upload, just as for a request without an idempotency key. An upload may then still
+// be sending after attempt_end, so it is exempt only if the policy never lets a retry take over the key.
 bool IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout.has_value() ||
         request_->context.time_left != request_->route->settings->timeout_or_default())
@@ -252,7 +253,8 @@ void IdempotentRequest::on_overdue(const Failed& failed) {
         on_failed(failed);
         return;
     }
-    // The key stays in flight, so the store has nothing to record before the client gets its error.
+    // The attempt continues and the key stays in flight. There is no outcome to record yet, so the client can
+    // get its error immediately.
     request_->late = true;
     continue_without_client();
     fail_sink(failed);
@@ -303,7 +305,8 @@ void IdempotentRequest::continue_without_client() {
 }
 
 // Schedules closing a response that has no client and exceeds max_response, because it can be neither
-// delivered nor stored. An exhausted memory budget alone does not justify interrupting the service.
+// delivered nor stored. A response that only failed to fit the memory budget is not closed; that would not
+// justify interrupting the service.
 void IdempotentRequest::limit_unused_stream() {
     if (!claim_.is_owner() || !buffer_.exceeds_max() || unused_stream_timer_.scheduled()) return;
     if (disposition_of(OwnerEvent::kUnwanted, response_, policy_))
@@ -336,8 +339,8 @@ void IdempotentRequest::on_attempt_deadline() {
     decide(OwnerEvent::kBrokenOff);
 }
 
-// Expiring the request fails it if it is still unsent, which releases its key. A request that was already
-// sent would keep waiting for a late response, so it is ended explicitly.
+// First expire the request. If it is still unsent, that fails it and releases its key. If it was sent, it
+// would keep waiting for a late response, so end it explicitly.
 void IdempotentRequest::give_up() {
     if (claim_.is_owner() && !request_->late) inner_->expire();
     if (!claim_.is_owner()) return;
@@ -358,7 +361,8 @@ void give_up_detached_requests(WorkerContext& worker) {
 // Called after the store's last callback, when the rest of the response is no longer needed.
 void IdempotentRequest::end_without_client() {
     Relay::cancel();
-    // If the sink still holds the handle, the release of that handle frees this object instead.
+    // Free this object if it is in the worker's detached_requests(). Otherwise, the sink still owns it, and
+    // frees it by releasing its handle.
     if (owner_link().in_list()) loop().defer_delete(*this);
 }
 

@@ -105,7 +105,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     // These report the owner's outcome to the store.
     void take_grpc_code(std::optional<grpc::Code> code);
-    // Asks disposition_of(), and reports the fate if there is one.
+    // Asks disposition_of(), and reports the result to the store if there is one.
     void decide(OwnerEvent event);
     idempotency::Report report_of(const KeyDisposition& disposition) const;
     void on_settled(idempotency::Settled settled, bool durable) override;

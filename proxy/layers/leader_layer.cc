@@ -23,7 +23,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// A follower read that has no response yet checks this often whether its service is still healthy.
+// A "follower read" is a read that a follower tries on its own service. While it waits for a response, it
+// checks this often whether that service is still healthy.
 constexpr Duration kFollowerCheckInterval = std::chrono::milliseconds(250);
 
 // True if the client may have sent an idempotency key. A key in the body is read only later.
@@ -54,8 +55,8 @@ bool has_key_at_stake(const Request& request) {
     return policy != idempotency::KeyPolicy::kExactlyOnce && policy != idempotency::KeyPolicy::kDeduplicated;
 }
 
-// Lets calls reach the service while the lease lasts. A follower read has an empty guard, which never
-// expires.
+// Lets calls reach the local service only while the leader's lease is valid (see call_hooks.h). A follower
+// read needs no lease, so it has an empty LeaseGuard, which never expires.
 class LocalHooks final : public CallHooks {
   public:
     LocalHooks(const Request& request, LeaderState& state, const LeaseGuard& guard)
@@ -76,7 +77,8 @@ class LocalHooks final : public CallHooks {
 
     std::optional<Failure> check_start(bool sent) const override { return fail_if(guard_.closed(), sent); }
 
-    // If the lease expires during the request, the next leader's requests may take effect before this one.
+    // Abort a request whose lease has expired, because it could otherwise take effect after the next leader's
+    // requests.
     std::optional<Failure> check_continue(bool sent) const override {
         return fail_if(guard_.expired(), sent);
     }
@@ -151,10 +153,12 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     const bool read = head.method == http::Method::kGet || head.method == http::Method::kHead;
     if (!reads.by_followers() || !read || head.upgrade || head.framing != http::Framing::kNone) return {};
 
-    // The response to a batched call does not report a position for each request.
+    // On a route with batching, only the leader serves reads, because a batched response does not report a
+    // position for each request.
     if (route.batch) return {};
 
-    // The key store would record a stale response before this layer could reject it.
+    // The same applies if reads have idempotency keys, because the key store would record a stale response
+    // before this layer could reject it.
     if (const auto& keys = request.context.idempotency_settings()) {
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
@@ -290,9 +294,10 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
     start_inner(*layer_.local_);
 }
 
-// Abandons the local branch if a layer is still buffering the body, so that a handover does not have to wait
-// for a slow client. Such a request has not joined a batch yet. An upload that has claimed its idempotency
-// key stays on the branch, because it must first report to the store.
+// If leadership ends while a layer is still buffering the body, abandons the local branch, so that a handover
+// does not have to wait for a slow client. This cannot affect a batch, because a request joins one only with
+// a complete body. An upload that has claimed its idempotency key stays on the branch, because it must first
+// report to the store.
 void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
     const bool collects_body = unfiltered_ && !response_began_ && !request_->sent &&
                                !request_->body.complete() && !request_->claims_key;
@@ -316,7 +321,7 @@ void LeaderLayer::GuardedRequest::check_follower_read() {
 }
 
 // Responds with 421, so that the forwarding member looks for the leader again. `why` is one of the reasons in
-// members.h, or empty for the current state.
+// members.h. If it is empty, the reason depends on whether a handover is in progress.
 void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     log_decision(
         "this sidecar is not the leader, and responds with 421 to the member that forwarded the request");
@@ -328,8 +333,9 @@ void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     sink().on_failed({Failure::kMisdirected});
 }
 
-// The client gets the service's position as Outrider-Session. If the client sends that header back, a
-// follower serves its read only after reaching that position.
+// Passes the service's position (the last write that it has applied) to the client as Outrider-Session. If
+// the client sends that header with a later read, a follower serves the read only if its service has reached
+// that position.
 void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
     if (unfiltered_ && state().reads.by_followers() && !request_->client) {
         http::FieldRef* const field = head.find(http::kAppliedField);
@@ -387,7 +393,8 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
         }
     }
 
-    // The last call sent nothing, but an earlier batched call that contained this request was sent.
+    // kNotLeading tells the client that its request was not executed. Here, an earlier batched call that
+    // contained this request may have been executed, so report kLeaderLost instead.
     if (leadership_lost && failed.may_have_executed && !request_->is_read_only()) {
         sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
         return;

@@ -23,7 +23,8 @@ inline idempotency::KeyPolicy key_policy_of(const config::RouteSettings& route, 
     const config::IdempotencySettings& keys = *route.idempotency;
     if (key.from_content) return kContent;
     if (keys.webhook()) return kWebhook;
-    // The handler of an unlisted method may not mark, and would then run twice with a claim.
+    // The handler of a method that is not in `methods` might not call outrider.mark(). With kExactlyOnce, a
+    // retry would then execute it again.
     if (keys.on_unknown == config::OnUnknown::kExactlyOnce)
         return contains(keys.methods, method) ? kExactlyOnce : kAtMostOnce;
     if (keys.on_unknown == config::OnUnknown::kReject) return kAtMostOnce;

@@ -73,8 +73,8 @@ void ResponseBuffer::begin_streaming() {
     stream(body_);
 }
 
-// If the length is known, the last byte would complete the response before the store has recorded it. The
-// most recent byte is therefore always withheld.
+// Passes body bytes to the client. If the length is known, the most recent byte is withheld. It might be the
+// last one, and would then complete the response before the store has recorded it.
 void ResponseBuffer::stream(std::string_view slice) {
     if (slice.empty()) return;
     if (!length_) {

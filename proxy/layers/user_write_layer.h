@@ -1,9 +1,9 @@
 // Keeps content-based deduplication (mode = "content") from mistaking a deliberately repeated request for a
-// duplicate. For example, a person may add an item, remove it, and add it again. The removal "overtakes" the
-// first request, so that the third one is executed (filters/idempotency/rules/rules.h). A "person" is a
-// sender who is identified by a cookie or a credential.
+// duplicate. For example, an end user may add an item, remove it, and add it again. The removal "invalidates"
+// the first request's key, so that the third request is executed (filters/idempotency/rules/rules.h). An "end
+// user" is a sender who is identified by a cookie or a credential.
 //
-// This layer reports each of a person's writes, on any route of the listener, to the key stores that
+// This layer reports each of an end user's writes, on any route of the listener, to the key stores that
 // content-based deduplication uses. The write waits for the stores before it is sent, so that they know about
 // it before the client can send its next request. A request that claims a content-based key informs its store
 // through that claim instead.

@@ -19,7 +19,8 @@ void WholeBody::collect() {
     const http::RequestHead& head = request_->head();
     RequestBody& body = request_->body;
 
-    // The header has already been dropped if an outer layer has sent 100 Continue.
+    // This object sends 100 Continue itself, so the upstream must not see Expect. If an outer layer has
+    // already sent 100 Continue, that layer has dropped the header, and `expect` is null.
     http::FieldRef* const expect = head.find(http::FieldId::kExpect);
     if (expect != nullptr) expect->dropped = true;
     if (body.size() > max_) {
@@ -38,8 +39,8 @@ void WholeBody::collect() {
     if (make_room()) read();
 }
 
-// Returns the maximum number of bytes that this object will buffer. A body of unknown length is assumed to
-// reach the limit only once it has grown large.
+// Estimates how many bytes this object will buffer. For a body of unknown length, the estimate is its current
+// size while it is small, and the limit once it exceeds BodyQueue::kSmallMax.
 std::size_t WholeBody::expected_size() const {
     const http::RequestHead& head = request_->head();
     const std::string_view text = request_->body.text();
@@ -60,8 +61,8 @@ bool WholeBody::make_room() {
     BodyQueue& queue = request_->body_queue();
     BodyQueue::Reservation& reservation = request_->body_reservation;
 
-    // A body that may wait for memory reserves its whole expected size up front, so that partly read bodies
-    // cannot block each other. A body that is rejected instead of waiting reserves only what has arrived.
+    // With kWait, reserve the whole expected size up front, so that partly read bodies cannot block each
+    // other. With kRefuse, a body never waits, so reserve only what has arrived.
     const std::size_t bytes = when_full_ == WhenFull::kWait ? expected_size() : request_->body.size();
     if (bytes <= std::max(BodyQueue::kSmallMax, reservation.bytes)) return true;
 

@@ -11,8 +11,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// Older versions of Outrider do not send the go-ahead signal, so the wait needs a limit. curl waits just as
-// long for 100 Continue.
+// Limits the wait for the go-ahead, the 102 response with which an upstream sidecar asks for the rest of a
+// body (request_body.h). Older versions of Outrider never send it. curl waits just as long for 100 Continue.
 constexpr Duration kGoAheadWaitMax = std::chrono::seconds(1);
 
 struct OutcomeMetric {
@@ -60,8 +60,9 @@ bool has_cookie_pair(const http::RequestHead& request, std::string_view pair) {
     return false;
 }
 
-// Returns true if the response sets a cookie that the request did not carry. A renewed cookie reveals nothing
-// to the clients that already have that cookie.
+// Returns true if the response sets a cookie that the request did not carry. Such a cookie must not leak to
+// other clients on a pipelined connection. A cookie that is merely renewed is harmless, because the clients
+// that share the connection already have it.
 bool sets_new_cookie(const http::RequestHead& request, const http::ResponseHead& response) {
     return std::ranges::any_of(response.all(), [&](const http::FieldRef& field) {
         std::string_view value = response.value(field);
@@ -155,8 +156,8 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     if (status_) entry.status = *status_;
     entry.failed = failed;
 
-    // Derive the time from the request's single wall clock reading. With a second reading, an attempt could
-    // appear to begin before its request.
+    // Compute the end time from the wall clock reading that was taken when the request arrived. The wall
+    // clock may jump, so a new reading could make the attempt appear to begin before its request.
     entry.ended = {context.received.unix_micros +
                    (loop.now() - call_.request().began) / std::chrono::microseconds(1)};
     entry.duration = loop.now() - began_;
@@ -175,8 +176,9 @@ void Attempt::await_go_ahead() {
     call_.worker().loop().schedule(go_ahead_timer_, kGoAheadWaitMax);
 }
 
-// Resumes the upload. A complete body keeps its retry buffer. The client's next bytes may end the call, so
-// the Event defers its deletion.
+// Resumes an upload that was waiting for the go-ahead. A complete body is left alone, so that it keeps its
+// retry buffer. Resuming may deliver client bytes that end the call; the Event keeps the call alive until
+// this function returns.
 void Attempt::go_ahead() {
     const uv::Loop::Event event(call_.worker().loop());
     if (RequestBody& body = call_.request().body; !body.complete()) body.on_go_ahead();
@@ -204,8 +206,9 @@ void Attempt::fail_invalid_response(const char* reason) {
 
 void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     http::ClientStream& stream = *stream_;
-    // A canceled request may keep its connection, but no bytes may be sent after attempt_end. A late attempt
-    // is therefore treated as a timeout, which abandons the stream.
+    // stream.cancel() may leave the connection open, but a late attempt (attempt.h) must not send any bytes
+    // after attempt_end. Treat its cancellation as a timeout, so that stream.abandon() ends the stream at
+    // once.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
     if (outcome == AttemptOutcome::kCanceled) {
@@ -226,8 +229,8 @@ void Attempt::record_status(int status) {
 void Attempt::record_result(int status) {
     status_ = status;
     healthy_status_ = !http::is_server_error(status);
-    // An error at the gRPC deadline is not recorded. Otherwise, a client with short deadlines could get every
-    // endpoint ejected.
+    // Do not hold an error against the endpoint if it arrives when the gRPC deadline expires. Otherwise, a
+    // client with short deadlines could get every endpoint ejected.
     if (!healthy_status_ && !late() && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
                                  call_.worker().loop().wall());
@@ -276,8 +279,9 @@ void Attempt::resume_sending() {
     if (awaits_claim_) call_.worker().fine_timers().schedule(send_timer_, Duration(0));
 }
 
-// This is reported as a read timeout, not a connect timeout, because a request without an idempotency key
-// would wait in the same accept queue and get a read timeout.
+// Fails a request with an idempotency key that has waited too long for the server to accept its connection
+// (accept_line.h). The error is a read timeout rather than a connect timeout, to match what a request without
+// a key gets when it is stuck in the same accept queue.
 void Attempt::give_up_on_accept() {
     const http::ClientFailure failure{.error = http::ClientError::kReadTimeout};
     cluster_->record_failure(*endpoint_, classify_error(failure.error).text, call_.worker().loop().wall());
@@ -349,8 +353,8 @@ std::size_t Attempt::response_capacity() {
 }
 
 void Attempt::on_failed(const http::ClientFailure& failure) {
-    // A pipelined connection has ended and returned its requests. That is a single event, so the requests do
-    // not count as separate failures of the endpoint.
+    // A pipelined connection has handed this request back without a response. One broken connection hands
+    // back many requests at once, so they do not count as failures of the endpoint.
     if (failure.returned) {
         // The counter no longer exists if a reload has switched the cluster to pooled connections.
         const bool counted = cluster_->metrics().pipeline.returned != nullptr;
@@ -382,8 +386,8 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     call_.attempt_failed(failure);
 }
 
-// Handles a stream timeout. Returns true if the stream must stay open, because the attempt may keep waiting
-// for a late response.
+// Handles a stream timeout. For a request that owns an idempotency key, returns true to keep the stream open,
+// because a late response could still be stored.
 bool Attempt::on_stalled(const http::ClientFailure& failure) {
     if (!call_.request().owns_key()) return false;
     uv::Loop& loop = call_.worker().loop();
@@ -413,9 +417,9 @@ bool Attempt::is_endpoint_fault(const http::ClientFailure& failure) const {
            failure.error == http::ClientError::kReadTimeout;
 }
 
-// Returns true if a failed TLS or HTTP/2 handshake suggests that another service now has this address.
-// Without a handshake, that service's sidecar cannot send its usual rejection. The last usable endpoint is
-// never suspected, so that clients see the real error.
+// Returns true if a failed TLS or HTTP/2 handshake suggests that another service has taken over the
+// endpoint's address. That service's sidecar would normally say so with a 421, but it cannot respond if the
+// handshake fails. Returns false for the last usable endpoint, so that clients see the handshake error.
 bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
     const bool no_handshake =
         failure.is_tls_error() || (failure.unprocessed && failure.error == http::ClientError::kProtocol);
@@ -432,7 +436,8 @@ void Attempt::on_per_try_timeout() {
     // The body was too large to buffer, so a retry is impossible. Let this attempt continue instead.
     if (head_sent_ && !call_.request().body.replayable()) return;
 
-    // A wait for the store or for the client is not the endpoint's fault.
+    // The attempt is waiting for the key store or for the client's body, not for the endpoint, so restart the
+    // timer.
     if (awaits_claim_ || (head_sent_ && !call_.request().body.complete())) {
         call_.worker().loop().schedule(per_try_timer_, per_try_timeout_);
         return;

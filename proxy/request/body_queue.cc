@@ -3,13 +3,14 @@
 namespace outrider::proxy {
 namespace {
 
-// If the oldest reserved body has been read for this long, waiting bodies may use spare memory. Slow bodies
-// must not keep others waiting while memory is free. Also, a front proxy may be unable to deliver a reserved
-// body until a waiting body is read, because both share one client connection.
+// Once the oldest body with a reservation has been uploading for this long, waiting bodies may exceed the
+// usual limit on reservations, provided that memory is free. This keeps a slow body from blocking others. It
+// also prevents a deadlock: if a proxy in front sends two bodies over one connection, it may be unable to
+// finish the reserved body until the waiting body is read.
 constexpr Duration kStalledAfter = std::chrono::seconds(1);
 
-// Bodies with a reservation are never evicted, so they must leave an eighth of the budget for requests that
-// can be evicted.
+// Returns true if `bytes` more would leave an eighth of the budget free below the level at which eviction
+// begins. That margin is for other requests, because a body with a reservation is never evicted.
 bool has_spare_room(const Budget& budget, std::size_t bytes) {
     return !budget.above(Budget::Level::kEviction, static_cast<std::size_t>(budget.bytes_max()) / 8 + bytes);
 }
@@ -82,8 +83,7 @@ void BodyQueue::on_timeout(Instant now) {
         } else if (Reader* const slow = find_too_slow(now)) {
             expire(*slow);
         } else {
-            // Poll, because there is no notification when memory becomes available or the first reader
-            // leaves.
+            // Poll, because the queue is not notified when memory becomes available or when a reader leaves.
             loop_.schedule(*this, std::chrono::milliseconds(250));
             return;
         }

@@ -59,7 +59,7 @@ class BodyQueue final : private Timer {
     // Returns true if the reader has its reservation now. Otherwise a callback follows, in order of arrival.
     bool reserve_or_wait(Reader& reader, std::size_t bytes);
 
-    // Returns true if `reservation` could grow to `bytes` without overtaking a waiting body.
+    // Returns true if `reservation` could grow to `bytes` without getting ahead of a waiting body.
     bool has_room(const Reservation& reservation, std::size_t bytes) const {
         return waiting_.empty() && fits(reservation, bytes);
     }

@@ -10,18 +10,18 @@ namespace outrider::proxy {
 
 namespace {
 
-// If an upstream closes a keep-alive connection just as a request is sent, the outcome is unknown. Servers
-// close connections after a few idle seconds, so a request that cannot be resent uses a connection that has
-// been idle for at most this long, or a new one.
+// A request that cannot be resent reuses a connection only if that connection has been idle for at most this
+// long. Servers close connections after a few idle seconds. If a server did so just as the request was sent,
+// the request's outcome would be unknown.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
 // An attempt that continues after its timeout charges this much to the memory budget, because its request
 // state is no longer counted as part of a client connection.
 constexpr std::size_t kLateAttemptBytes = 16 * 1024;
 
-// Limits the retry buffer of a request that the upstream deduplicates. It equals the default of
-// `max_request`. For a larger body, the next sidecar claims the idempotency key before the body is complete.
-// A broken connection then leaves the key with an unknown outcome, so a retry would not help.
+// Limits the retry buffer of a request that the upstream deduplicates. The value is the default of
+// `max_request`. Retrying a larger body would not help: the upstream sidecar claims the idempotency key
+// before such a body is complete, so a broken connection leaves the key's outcome unknown.
 constexpr std::size_t kDeduplicatedBodyMax = 1024 * 1024;
 
 WaitsFor queued_for(Admission why, const RouteEntry& route) {
@@ -73,8 +73,9 @@ void Call::start() {
     protocol_ = request_->protocol(request_->cluster());
     history_.delivered = request_->sent ? 1 : 0;
 
-    // An earlier call has already sent this request to a leader. That attempt counts, so that the request
-    // does not get a new implicit retry with each call.
+    // If an earlier call has already sent this request to a leader, count that as the first attempt.
+    // Otherwise, each new call would give the request another implicit retry (one that needs no
+    // [route.retry]).
     if (request_->sent && hooks_ && hooks_->required_endpoint().has_value()) history_.attempts = 1;
 
     if (hooks_) held_until_ = hooks_->hold_until();
@@ -85,9 +86,9 @@ void Call::start() {
     // For a request that is forwarded to the leader, the LeaderLayer has already set the limit.
     if (may_resend && !request_->route->forwards) request_->body.set_retry_buffer_limit(retry_buffer_limit());
 
-    // A pipelined request starts while the previous response is still finishing, and until then the upstream
-    // connection that holds the client's login is busy. The request of a pinned client (see downstream.h)
-    // therefore waits for the next loop iteration.
+    // A "pinned" client has logged in on one upstream connection, and must keep using it (downstream.h). If
+    // that client pipelines its requests, this one starts while the previous response still occupies the
+    // connection. Wait for the next loop iteration, so that the connection can become free.
     if (context.pin_id != 0 && !request_->head().http2) {
         back_off(Duration(0));
         return;
@@ -96,8 +97,8 @@ void Call::start() {
     begin_attempt();
 }
 
-// The body of a batch, or of a request with an idempotency key, is already fully buffered under a separate
-// limit.
+// The body of a batch, or of a request with an idempotency key, is already in memory in full, so keeping it
+// for a retry needs no further limit.
 std::size_t Call::retry_buffer_limit() const {
     static const std::size_t default_limit = config::RetrySettings{}.max_body.value;
     if (body_is_buffered_) return std::numeric_limits<std::size_t>::max();
@@ -119,7 +120,9 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     StreamOptions options;
     options.client = request_->downstream.get();
 
-    // A connection from another member carries the requests of many clients, unless one client has pinned it.
+    // A connection from another member of the leadership group carries the requests of many clients. Treat
+    // each request as its client's last, so that no upstream connection passes from one client to the next. A
+    // pinned connection is the exception, because it serves a single client.
     options.last_of_client = !request_->head().keep_alive || (context.from_member && context.pin_id == 0);
     options.connect_timeout = cluster.connect_timeout;
     options.read_timeout = request_->read_timeout(cluster);
@@ -127,8 +130,9 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
 
     options.sent_once = request_->no_implicit_retry() || !request_->retryable();
 
-    // Avoid connections that the upstream may be about to close as idle. Opening a new one is cheap only for
-    // a local endpoint, and a pinned client would lose the login on its old connection.
+    // If the request could not be resent, avoid connections that the upstream may be about to close as idle.
+    // Apart from requests with no_implicit_retry(), do so only for a local endpoint, where a new connection
+    // is cheap. A pinned client is exempt, because it would lose the login on its old connection.
     const bool avoids_idle_close =
         request_->no_implicit_retry() || (endpoint.local && (options.sent_once || !fits_retry_buffer()));
     if (avoids_idle_close && context.pin_id == 0 && endpoint.may_connect())
@@ -151,8 +155,8 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
                            request_->batch_calls);
 }
 
-// Neither a first attempt nor a retry may overtake the requests that are waiting in the cluster's queue,
-// unless the queue itself has just released it.
+// Starts an attempt, or makes the request wait. Requests that are already in the cluster's queue go first,
+// even before a retry, unless the queue has just released this request.
 void Call::begin_attempt(AttemptOptions options) {
     if (!expect(!responded() && !attempt_.active(), "a call has one attempt at a time")) {
         fail(Failure::kInternal);
@@ -166,8 +170,8 @@ void Call::begin_attempt(AttemptOptions options) {
 
     if (!options.released && cluster_->waiting() != 0) cluster_->release_waiting();
 
-    // Releasing the queue may have failed another request, which may have closed the client connection that
-    // it shares with this one.
+    // Releasing the queue may have canceled this call: a released request may have failed, and closed a
+    // client connection that both requests share.
     if (!has_sink()) return;
 
     Ref<Endpoint> endpoint;
@@ -177,8 +181,9 @@ void Call::begin_attempt(AttemptOptions options) {
         admission = cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
     if (admission == Admission::kYes && !options.released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
-        // The requests ahead in the queue may need a whole connection, while this one only needs an HTTP/2
-        // stream, so check the queue again soon.
+        // The cluster has room for this request, but others are ahead of it. They may be stuck waiting for a
+        // whole connection, while this request only needs an HTTP/2 stream, so have the queue checked again
+        // soon.
         if (protocol_ == config::Protocol::kHttp2) cluster_->release_soon();
     }
 
@@ -195,7 +200,8 @@ void Call::begin_attempt(AttemptOptions options) {
     try_endpoint(endpoint, options.fresh);
 }
 
-// Returns why the request must not be sent: its attempt_end has passed, or its hooks forbid it.
+// Returns why the request must not be sent: its attempt_end has passed, or its hooks forbid it. Hooks are the
+// checks that an outer layer attaches to a request, such as a check of the leader's lease (call_hooks.h).
 std::optional<Failure> Call::why_forbidden() const {
     if (request_->attempt_end && worker_.loop().now() >= *request_->attempt_end)
         return Failure::kRouteTimeout;
@@ -212,8 +218,9 @@ bool Call::abort_if_revoked() {
 void Call::on_leader_change(const LeaderChange& change) {
     if (!hooks_) return;
 
-    // Once a response has begun, it completes or fails on its own, so only a stream still counts as waiting
-    // on the endpoint.
+    // An ordinary response that has begun is left to complete or fail on its own. The call counts as waiting
+    // for the endpoint only before the response begins, or if the response is a tunnel, an event stream or
+    // gRPC.
     const bool waits = !responded() || response_ == Response::kTunnel ||
                        response_ == Response::kEventStream || request_->context.grpc;
     const StreamKind kind = stream_kind();
@@ -249,9 +256,9 @@ Duration Call::per_try_timeout() const {
     return route().retry && request_->retryable() ? route().retry->per_try_timeout : Duration(0);
 }
 
-// Only a first attempt is pipelined, because a retry must not wait behind other requests. A pipeline may
-// hand a request back for a second attempt, so the request must allow implicit retries. PipelinePool
-// checks the method.
+// Only a first attempt is pipelined, because a retry must not wait behind other requests. The request must
+// also allow an implicit retry, because a pipeline may hand it back without a response. PipelinePool checks
+// the method.
 bool Call::can_pipeline() const {
     return request_->cluster().pipelining && history_.attempts == 1 && request_->body.complete() &&
            request_->body.replayable() && request_->retryable() && request_->context.pin_id == 0 &&
@@ -268,8 +275,8 @@ const Endpoint* Call::endpoint() const {
 void Call::wait_for(Admission why) {
     const Instant now = worker_.loop().now();
 
-    // A request that was already held must not be rejected just because many waiting requests are released at
-    // once.
+    // A request that is within its `hold` time has waited for an endpoint. Many such requests are released at
+    // once when an endpoint returns, so let them wait again at max_requests instead of rejecting them.
     const bool held = within_hold();
     if (why == Admission::kRequestsBusy && !held) {
         cluster_->metrics().overflow_requests->add();
@@ -425,13 +432,13 @@ void Call::unregister() {
     hooks_.reset();
 }
 
-// The sink may keep the call for a while, so all of the call's work stops first.
+// Stop all work before reporting the failure, because the sink may not release the call right away.
 void Call::fail_with(Failed failed) {
     unregister();
     stop_work(/*failed=*/false);
 
-    // The response has already ended, so only the upload fails. The exception is an incomplete body with an
-    // idempotency key, which must not be recorded as a success.
+    // If the response is already complete and only the rest of the upload has failed, report a normal end. Do
+    // not do so for an incomplete body with an idempotency key, because the key store would record a success.
     if (upload_ == Upload::kOutlivesResponse && (!request_->owns_key() || request_->body.complete())) {
         sink().on_end({});
         return;

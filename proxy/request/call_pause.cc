@@ -6,15 +6,16 @@
 namespace outrider::proxy {
 
 namespace {
-// After a pause, the held requests start a few at a time. Each may wait this long for its turn,
-// even without `hold`.
+// After a pause, the held requests start a few at a time. Each may wait this long for its turn, even if the
+// cluster's `hold` is shorter.
 constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
 
 // Recalled requests are spread over this time, so that they do not overflow an accept queue.
 constexpr Duration kRecalledSpread = std::chrono::milliseconds(500);
 }  // namespace
 
-// A follower read has its own hold limit, and goes to the leader instead of waiting for the pause to end.
+// A pause does not hold a call whose hooks (call_hooks.h) set their own limit for waiting. For example, a
+// read on a follower goes to the leader instead of waiting for the pause to end.
 bool Call::obeys_pause() const {
     return !(hooks_ && hooks_->hold_until());
 }
@@ -32,8 +33,9 @@ bool Call::on_pause_stage(const PauseStage& stage) {
     const StreamKind kind = stream_kind();
     const bool safe = is_safe();
 
-    // A safe gRPC stream gets as much time as a download. It must then be ended, because a watch would keep
-    // its server from exiting.
+    // A safe request with a streamed result, such as a gRPC stream, gets as much time to finish as a
+    // download. After that it is ended, because it may be an endless watch that would keep the service from
+    // exiting.
     const bool safe_stream = safe && kind == StreamKind::kStreamedResult;
     if (safe_stream && stage.awaits_downloads) return true;
     if (safe && !stage.holds_all) return false;
@@ -62,8 +64,9 @@ void Call::recall() {
     sink().on_progress(Progress::kWaiting);
 }
 
-// After a pause, the queue releases a request when an earlier one gets a response. Recalled requests are
-// often long polls, which would stall the queue, so they wait until the queue is empty.
+// Resends a recalled request only after the other held requests have left the queue. After a pause, the queue
+// releases further requests as earlier ones get responses. Recalled requests are often long polls, whose slow
+// responses would stall the queue.
 void Call::resend_recalled_soon() {
     worker_.loop().schedule(recall_timer_, uniform(kRecalledSpread / 10, kRecalledSpread, worker_.random()));
 }

@@ -17,8 +17,8 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
 }
 
 // Returns true if the call should give up on a busy server, one that has accepted the connection but has not
-// sent its HTTP/2 SETTINGS. The call waits longer for each successive server, because all of them may need
-// more than connect_timeout.
+// sent its HTTP/2 SETTINGS. Each further server gets more time than the previous one, because all servers may
+// be too busy to respond within connect_timeout.
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < filters::kBusyServersMax &&
@@ -71,8 +71,8 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const filters::Att
                             failure.error == http::ClientError::kProtocol || failure.stream_error;
     Failed failed{error.failure, has_detail ? failure.reason : ""};
 
-    // Report the code that a direct client would see. gRPC clients retry UNAVAILABLE, which they would not
-    // get from a running server that has processed the call.
+    // Report the gRPC code that the client would see without a proxy. The default, UNAVAILABLE, makes gRPC
+    // clients retry, although the server is running and may have processed the call.
     if (failure.stream_error) {
         failed.code = grpc::code_for_reset(*failure.stream_error);
     } else if (failure.error == http::ClientError::kProtocol && response_ == Response::kGrpc) {
@@ -87,8 +87,9 @@ void Call::attempt_misdirected(std::string_view reason) {
                  reason, Failure::kOnlyOtherService);
 }
 
-// This is handled like running out of file descriptors: the endpoint has not failed, and one of its existing
-// connections may soon be free.
+// The endpoint's DNS name no longer exists, so no new connection may be opened to it. Handle this like
+// running out of file descriptors: the endpoint has not failed, and one of its existing connections may soon
+// be free.
 void Call::attempt_unlisted() {
     hold_or_fail({.end = filters::AttemptEnd::kNoResources, .delivery = filters::Delivery::kNotSent},
                  "its DNS name no longer exists", Failure::kNoEndpoint);
@@ -171,7 +172,8 @@ void Call::resend(const filters::Step& step) {
     back_off(*step.backoff);
 }
 
-// Called when the hooks have recognized a response that means that the endpoint did not execute the request.
+// Fails the call without forwarding the response. CallHooks::on_head() has found that the endpoint did not
+// execute the request, as with a 421 from a sidecar that is not the leader.
 void Call::attempt_refused(Failure why) {
     attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
     mark_not_delivered();

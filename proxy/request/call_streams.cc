@@ -12,14 +12,14 @@
 namespace outrider::proxy {
 
 namespace {
-// Space reserved for the headers that the call adds: the deadlines, TE, the go-ahead, the names of the claim
-// and service headers, and the headers of the hooks.
+// Space reserved for the headers that write_head() adds: the deadlines, TE, Outrider-Go-Ahead, the names of
+// Outrider-Claim and Outrider-Service, and the headers from CallHooks::write_fields().
 constexpr std::size_t kOwnFieldsMax = 512;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
-// If the Host is localhost or an IP address, it refers to this sidecar, and a public server would not
-// recognize it.
+// Such a Host header refers to this sidecar. A public server would not recognize it, so authority_for()
+// replaces it with the server's own name.
 bool is_localhost_or_ip(std::string_view authority) {
     const std::string_view host = authority.substr(0, authority.find(':'));
     return host.starts_with('[') || host.find_first_not_of("0123456789.") == std::string_view::npos ||
@@ -74,8 +74,10 @@ void Call::attempt_ready() {
 }
 
 // Keeps the body for a resend, in case the endpoint turns out to be another service's sidecar and rejects the
-// request (base/http/service_field.h). That can happen only on a new connection. Returns true if the body may
-// be too large to keep, in which case the attempt must ask for a go-ahead signal before sending all of it.
+// request (base/http/service_field.h). That can happen only on a new connection.
+//
+// Returns true if the body may be too large to keep. The attempt then sends only the start of the body, until
+// the endpoint confirms with a 102 response (the "go-ahead") that it accepts the request.
 bool Call::keep_body_for_refusal() {
     // The ForwardLayer handles the go-ahead for the requests that it forwards.
     if (body_is_buffered_ || request_->route->forwards) return false;
@@ -94,14 +96,15 @@ bool Call::keep_body_for_refusal() {
     return true;
 }
 
-// The body has been written to the upstream's socket, so the next large body may be read.
+// Frees the body's reservation in the BodyQueue once the upstream's socket has taken the bytes, so that the
+// next large body can be read.
 void Call::attempt_drained() {
     request_->end_body_reservation();
 }
 
-// The deadline headers carry only a total time limit, because the upstream ends its whole response at that
-// time. per_try_timeout and the default timeout are not sent, because they would cut off a stream that is
-// still making progress.
+// The deadline headers tell the upstream when to end its whole response, so they are sent only if the request
+// has a total time limit. Sending per_try_timeout or the default timeout instead would cut off a stream that
+// is still making progress.
 void Call::write_head(bool asks_go_ahead) {
     const EndpointAddress& address = attempt_.endpoint()->address;
     const std::string_view service = address.service;
@@ -130,8 +133,8 @@ void Call::write_head(bool asks_go_ahead) {
                            fields_bytes_max, write_fields);
 }
 
-// Returns the stream for a write. Writes are deferred, so the stream checks the leader's lease again just
-// before the system call.
+// Returns the stream to write to. The write reaches the socket later, possibly after the leader's lease has
+// expired, so give the stream a deadline to check just before the system call.
 http::ClientStream& Call::output() {
     if (hooks_) attempt_.stream().send_before(hooks_->send_deadline());
     return attempt_.stream();
@@ -166,7 +169,8 @@ void Call::on_request_end() {
 }
 
 std::size_t Call::request_limit() const {
-    // A body that is kept for a retry is small, so it needs no larger reads.
+    // Read larger pieces only if the body is streamed without a retry buffer. A body that fits a retry buffer
+    // is small.
     return attempt_.in_flight() && !request_->body.has_retry_buffer() ? attempt_.stream().request_capacity()
                                                                       : uv::TcpStream::kRead;
 }
@@ -190,7 +194,8 @@ void Call::attempt_head(http::ResponseHead& head) {
             attempt_refused(*refusal);
             return;
         }
-        // Check again, because the response headers may have just revealed that this replica must not lead.
+        // Check again: on_head() may just have learned from the response headers that the service has lost
+        // writes, in which case this replica must stop leading.
         if (abort_if_revoked()) return;
     }
 
@@ -206,8 +211,8 @@ void Call::attempt_head(http::ResponseHead& head) {
     if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
     accept(kind_of(head), head.status);
 
-    // Report the service's `Connection: close` now. If the client's connection is to close too, this
-    // response's headers must say so.
+    // Pass the service's `Connection: close` on to the client's connection. Do so before the response headers
+    // are written, so that they can announce the close.
     if (!head.keep_alive && attempt_.endpoint()->local && request_->downstream && !request_->late &&
         request_->body.complete())
         request_->downstream->on_application_close(head_at_);
@@ -255,8 +260,9 @@ void Call::begin_tunnel(http::ResponseHead& head) {
 // A service may respond to an upload first and read it afterward. Returns true if the upload continues.
 bool Call::attempt_early_end(std::span<const http::Field> trailers) {
     if (upload_ == Upload::kEndsWithResponse) return false;
-    // A sink that has buffered the whole body waits for on_end(). That later call has no trailers, so the
-    // upload can continue only if there are none.
+    // If the sink declines the early end, the upload can still continue if the whole request body has already
+    // arrived. The sink then gets on_end() after the upload, but without the response's trailers, so this
+    // works only for a response that has none.
     const bool goes_on = sink().on_early_end(trailers) || (request_->body.complete() && trailers.empty());
     if (goes_on) upload_ = Upload::kOutlivesResponse;
     return goes_on;
@@ -305,9 +311,9 @@ StreamKind Call::stream_kind() const {
                                .runs_to_completion = request_->runs_to_completion()});
 }
 
-// Only a subscription is ended cleanly. After a complete response, an EventSource discards a partial event
-// and reconnects (HTML, "Server-sent events"), whereas after a broken response it may stay closed. Every
-// other stream must look truncated to its client.
+// Ends the event stream of a GET as if its response were complete. A browser's EventSource then discards any
+// partial event and reconnects (HTML, "Server-sent events"), whereas after a broken response it may stay
+// closed. Every other stream is failed, so that its client can tell that it was truncated.
 void Call::end_stream() {
     if (response_ == Response::kTunnel || stream_kind() != StreamKind::kSubscription) {
         fail(Failure::kStreamEnded);

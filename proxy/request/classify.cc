@@ -52,8 +52,9 @@ ErrorClass classify_error(http::ClientError error) {
 }
 
 filters::AttemptResult classify_failure(const http::ClientFailure& failure) {
-    // A TLS 1.3 server rejects the client certificate only after the request was sent, but it does not read
-    // that request.
+    // A connect error counts as "not sent" even if the request was written. With TLS 1.3, the server's
+    // rejection of the client certificate arrives only after the request was written, but the server has not
+    // read the request.
     const bool sent = failure.request_sent && !failure.is_connect_error();
     filters::Delivery delivery = sent ? filters::Delivery::kMaybeExecuted : filters::Delivery::kNotSent;
     if (failure.unprocessed) delivery = filters::Delivery::kUnprocessed;

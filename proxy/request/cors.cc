@@ -8,8 +8,8 @@
 namespace outrider::proxy {
 namespace {
 
-// Returns true if the header carries an idempotency key, and a cross-origin page can send it only after a
-// preflight request.
+// Returns true if both of these hold: the header `name` carries an idempotency key, and a browser lets a
+// cross-origin page send that header only after a preflight request.
 bool is_preflighted_key(const filters::Context& context, std::string_view name) {
     if (iequals(name, "Idempotency-Key")) return true;
     if (context.route == nullptr || !context.idempotency_settings() ||
@@ -33,7 +33,8 @@ void allow_origin(filters::Context& context) {
 
     if (origin.empty() || !preflighted) return;
     const auto add = [&context](std::string_view name, std::string_view value) {
-        // A browser rejects a duplicate of these headers, so the route's header rules take precedence.
+        // Skip a header that the route's header rules add too, because a browser rejects a response that has
+        // it twice.
         const auto same = [name](const auto& rule) { return iequals(rule.first, name); };
         if (context.route == nullptr || std::ranges::none_of(context.route->response_headers.add, same))
             context.response_fields.add(name, value);

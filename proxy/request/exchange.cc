@@ -68,8 +68,9 @@ void Exchange::identify_caller() {
     const tls::Session* const session = client_->transport().tls_session();
     context().secured = session != nullptr;
     if (session == nullptr || context().listener->tls == tls::Mode::kPublic) return;
-    // A member of the leadership group passes its client's identity in a header. Trust that header only if
-    // the member presented its certificate, because the password may have been sent in plain text.
+    // A member of the leadership group that forwards a request passes its client's identity in a header.
+    // Trust that header only if the member presented its certificate. The group's password is not enough,
+    // because it may have crossed the network in plain text.
     const bool forwarded = context().from_member && session->peer_has_own_identity();
     context().caller = request_->arena.copy(forwarded ? request_->head().value_of(http::kCallerField)
                                                       : std::string_view(session->caller()));
@@ -81,8 +82,9 @@ void Exchange::on_request() {
     request_->body.open(*client_);
     if (!client_->request_complete()) begin_upload_window();
 
-    // The headers that name the expected service are removed before the request headers are copied for
-    // editing, so that no route, key or layer sees them.
+    // A calling sidecar names the service that it expects to reach (base/http/service_field.h). Remove those
+    // headers before prepare_context() copies the request headers, so that no route, idempotency key or layer
+    // sees them.
     const http::NamedService named =
         http::take_named_service(client_->request(), request_->configuration->shared->settings.node.service);
     prepare_context();
@@ -308,8 +310,8 @@ void Exchange::on_head(http::ResponseHead& head) {
 void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
     if (detached()) return;
     client_->write_body(slices, valid == SliceLifetime::kEventEnd);
-    // The response that is being written learns of backpressure through on_response_blocked(). A response
-    // that is queued behind others must check now.
+    // on_response_blocked() is called only for the response that the connection is currently writing. A
+    // response that is queued behind earlier ones must check for backpressure here.
     if (client_->blocked()) response_->read_disable();
 }
 
@@ -320,15 +322,16 @@ bool Exchange::on_early_end(std::span<const http::Field> trailers) {
     return true;
 }
 
-// Reads and discards the rest of an upload that the upstream no longer wants. The response headers did not
-// announce a close, so closing the connection instead could race with the client's next request.
+// Reads and discards the rest of an upload that the upstream no longer wants. Closing the connection instead
+// would be unsafe: the response headers did not announce a close, so the client might be sending its next
+// request at that moment.
 void Exchange::discard_upload(std::span<const http::Field> trailers) {
     if (!delivery_.ended_early) on_early_end(trailers);
     delivery_.discards_upload = true;
     request_->body.start_discarding();
 
-    // Many clients read the response only after sending their last byte, so the upload of a replayed request
-    // keeps its normal deadline.
+    // Limit the time spent on discarding, except after a replay. Many clients read the response only after
+    // sending their last byte, so a short limit could keep them from getting the stored response.
     if (!context().flags.has(filters::Flag::kReplayed)) {
         worker_.loop().cancel(request_deadline_);
         worker_.loop().schedule(linger_deadline_, http::Linger::kMin);
@@ -415,9 +418,9 @@ void Exchange::on_request_deadline() {
 }
 
 Exchange::Holding Exchange::holding() const {
-    // A body with a reservation is not counted, because the BodyQueue already limits its size and time. Its
-    // eviction cost would include its wait in that queue, so each body would be evicted as soon as its turn
-    // came.
+    // Do not count a body that has a reservation in the BodyQueue, which already limits its size and time. If
+    // it counted, the time that it has waited in that queue would add to its cost, and each body would be
+    // evicted as soon as its turn came.
     const bool is_reserved = request_->body_reservation.bytes != 0;
 
     // A request with an idempotency key continues without its client, so evicting it would not free its
@@ -485,8 +488,9 @@ void Exchange::on_closed() {
     client.took = worker_.loop().now() - client_->began();
     record_ending(client);
 
-    // on_head() misses two signs that the service is down: a canceled request, and an error in gRPC trailers.
-    // In both cases, only an HTTP/2 connection is still open and needs draining.
+    // on_head() drains the client's connection if the service is down, but it sees neither a canceled request
+    // nor an error in gRPC trailers. Handle those two cases here. They matter only for HTTP/2, where the
+    // connection stays open afterward.
     if (request_->downstream->speaks_http2() && (client.status == 0 || http::is_server_error(client.status)))
         drain_if_application_is_down();
     if (request_->route != nullptr) count_path(worker_, *request_);
@@ -501,8 +505,8 @@ void Exchange::on_closed() {
                                   http::kStreamBytes + http::large_head_bytes(client_->request().bytes_size));
     }
 
-    // The request takes over the headers, because the stream is reused immediately, while the request lives
-    // at least until the event ends.
+    // Move the request headers from the stream into the Request. The stream is reused immediately, but the
+    // Request lives at least until the current event ends.
     client_->release_head(request_->own_head(), request_->own_storage());
     client_ = nullptr;
     if (!response_) {

@@ -22,7 +22,8 @@ void Exchange::on_client_ended() {
 }
 
 void Exchange::on_progress(Progress progress) {
-    // The upload may resume now, and the time under backpressure must not count as a stall of the client.
+    // Restart the timer that detects a stalled upload. Outrider had stopped reading the body, and the client
+    // must not be blamed for that time.
     if (!detached() && in_list() && request_->body.read_disabled()) begin_upload_window();
     if (progress == delivery_.progress) return;
 
@@ -39,8 +40,8 @@ Instant Exchange::drop_time() const {
     if (delivery_.response_discarded) return now;
     if (request_->context.key || request_->forwards_key || delivery_.ended_early) return Instant::max();
     if (delivery_.progress == Progress::kWaiting) return now;
-    // A client that has only half-closed may still read, so its connection decides how long the
-    // response may take.
+    // Drop a sent request only if the client is really gone. A client that has only half-closed its
+    // connection may still read the response, so the connection's own timeouts apply instead.
     const bool expires = delivery_.progress == Progress::kSent && delivery_.client_gone;
     return expires ? delivery_.sent_at + kUpstreamGrace : Instant::max();
 }
@@ -51,7 +52,8 @@ bool Exchange::must_deliver() const {
            (!client_->response_started() || delivery_.ended_early) && drop_time() > worker_.loop().now();
 }
 
-// Always use the timer, even if the drop is already due, because on_progress() must not release the source.
+// Always use the timer, even if the drop is already due. Dropping releases the response's source, which is
+// not allowed from within on_progress().
 void Exchange::schedule_drop() {
     worker_.loop().timers().schedule(drop_timer_, drop_time());
 }

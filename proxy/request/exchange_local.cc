@@ -12,8 +12,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// The main thread learns of an outage from a failed request, so that request fails slightly before /ready
-// does. This allows for that gap.
+// A connection is drained up to this long before the service's outage makes /ready fail. The main thread
+// learns of an outage from a failed request, so the request always fails slightly earlier than /ready.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 
 // Even a healthy service can miss a deadline shorter than this, so such a timeout counts against the caller.
@@ -27,9 +27,9 @@ Failure counted_failure(Failure failure, const Request& request) {
 
 }  // namespace
 
-// Drains the client's connection while the service is down, so that the client moves to another replica. Load
-// balancers do not close established connections, and without a sidecar these would have closed with the
-// service. Call this for a failed or canceled request, if possible before the response headers are sent.
+// Drains the client's connection while the service is down, so that the client reconnects to another replica.
+// Without a sidecar, the connection would have closed when the service stopped; a load balancer does not
+// close it. Call this for a failed or canceled request, if possible before the response headers are sent.
 void Exchange::drain_if_application_is_down() {
     if (worker_.loop().now() + kReadinessLag >= worker_.application_fails_at()) request_->downstream->drain();
 }

@@ -46,8 +46,8 @@ std::optional<int> serve_member_poll(Request& request) {
         if (complete && last.token != 0)
             request.context.response_fields.add(http::kAppliedField,
                                                 request.arena.copy(leadership::to_text(last)));
-        // Send the last position only if health checks report positions. Otherwise, a follower could not show
-        // that it has caught up.
+        // Send the last position only if the service reports its position in health checks. Without those
+        // reports, a follower would have no way to show that its own service has caught up.
         if (const auto reported = leader_state->reads.reported();
             reported.in_checks && reported.highest.token != 0)
             request.context.response_fields.add(kLastPositionField,
@@ -61,8 +61,8 @@ std::optional<int> serve_member_poll(Request& request) {
 Failed refuse_wrong_member(Request& request, Instant now) {
     filters::Context& context = request.context;
 
-    // A restarted leader may get requests from other members before it has read the secret from the Lease.
-    // Respond with 421, so that they try again.
+    // A restarted leader may get requests from other members before it has read the group's secret from the
+    // Kubernetes Lease. It cannot verify their password yet, so respond with a 421 that makes them try again.
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
         if (!leader_state->password().empty()) continue;
         context.response_fields.add(http::kMemberField, kMemberIneligible);

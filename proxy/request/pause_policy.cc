@@ -79,12 +79,14 @@ void Pause::end_by(Instant deadline) {
     deadline_ = std::min(deadline_, deadline);
 }
 
-// After a quarter of the timeout, streamed results are also ended, early enough for the pause to succeed.
+// Subscriptions end at once. Streamed results (stream_kind.h) get a quarter of the timeout to finish, because
+// the pause fails if requests are still in flight after half of the timeout.
 StreamKind Pause::streams_to_end(Instant now) const {
     return now - began_ >= timeout_ / 4 ? StreamKind::kStreamedResult : StreamKind::kSubscription;
 }
 
-// With a short timeout, both grace periods shrink to fit into its first half.
+// kSafeRequestGrace and kDownloadGrace shrink with a short timeout, so that both fit into the first half of
+// it.
 PauseStage Pause::stage(Instant now) const {
     const bool holds_all = holds_all_since_.has_value();
     const bool recalls = holds_all && now - *holds_all_since_ >= std::min(kSafeRequestGrace, timeout_ / 8);

@@ -99,12 +99,13 @@ void Request::begin_batch(const Request& part) {
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
-    // A forged webhook delivery gets a status other than 2xx, and must not use up the idempotency key of the
-    // genuine one.
+    // In webhook mode, only a 2xx counts as executed. The service rejects a forged delivery with another
+    // status, and that delivery must not use up the idempotency key of the genuine one.
     if (route->settings->idempotency->webhook()) return status / 100 != 2;
     const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
     if (!context.grpc && idempotency::lists_status(listed, status, retry_after)) return true;
-    // A server that does not speak gRPC sends no code, but a gRPC client derives one from these statuses.
+    // A server that does not speak gRPC sends no grpc-status. For these HTTP statuses, use the code that a
+    // gRPC client would derive.
     if (context.grpc && !code && (status == 401 || status == 403 || status == 404))
         code = grpc::code_seen_for(status);
     return code && contains(listed, grpc::kCodeNames[static_cast<std::size_t>(*code)]);
@@ -127,7 +128,7 @@ void Request::on_unused() {
     arena.reset();
     storage_.clear_if_larger_than(kPooledHeadBytesMax);
 
-    // The hooks point into the configuration, so the configuration is released last.
+    // Release the configuration last, because other members, such as `hooks`, point into it.
     const Ref<WorkerSnapshot> last = std::move(configuration);
     static_cast<RequestState&>(*this) = RequestState();
     worker_.requests().give(this);
@@ -142,8 +143,8 @@ void Request::count() {
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
 
-    // Any untrusted client can send a request without an idempotency key, so record it only if the service's
-    // 2xx shows that it was genuine.
+    // Warn about a request without an idempotency key only if the service accepted it with a 2xx. Otherwise,
+    // any untrusted client could trigger the warning.
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
     const bool observed_duplicate = observed && end_observation();
@@ -166,9 +167,10 @@ void Request::count() {
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_duplicate);
 }
 
-// Many users can share one certificate, or a credential that the route adds. Those values therefore change
-// the digest, but the request stays anonymous. The digest also includes the listener, because one listener
-// may be off limits to another's clients.
+// Only a credential in the client's own headers marks the user as not anonymous. Other values, such as a
+// certificate or a credential that the route adds, may be shared by many users, so they only change the
+// digest. The digest also includes the listener, because the clients of one listener may not be allowed to
+// see the responses of another.
 PipelineUser Request::pipeline_user() const {
     const std::uint64_t seed = configuration->shared->seed;
     PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};

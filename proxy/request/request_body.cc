@@ -20,8 +20,8 @@ void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
                       const config::RouteSettings* route) {
     state_.complete = true;
     for (const http::Field& field : trailers) {
-        // Some servers merge trailers into the headers, where a trailer could replace a header that the route
-        // sets.
+        // Drop a trailer if the route sets or removes a header of that name. Some servers merge trailers into
+        // the headers, so a client could otherwise override the route's rule.
         if (route != nullptr && filters::sets_or_removes(route->request_headers, field.name)) continue;
         trailers_.push_back({arena.copy(field.name), arena.copy(field.value)});
     }

@@ -14,8 +14,8 @@
 namespace outrider::proxy {
 namespace {
 
-// Headers in which well-known clients send an idempotency key. The list is fixed because these names appear
-// in suggested config snippets, whose content a client must not control.
+// Headers in which well-known clients send an idempotency key. Only these names are recognized, because the
+// name is copied into suggested config snippets, and a client must not be able to put its own text there.
 constexpr std::string_view kKnownKeyHeaders[] = {
     "Idempotency-Key",     "X-Idempotency-Key", "Idempotency-Token",
     "X-Idempotency-Token", "Idempotence-Key",   "X-Idempotence-Key",
@@ -28,7 +28,7 @@ std::string_view known_key_header(const http::RequestHead& head) {
     return {};
 }
 
-// Mixes the name into the seed byte by byte, which makes it case-insensitive without a copy.
+// Hashes a header. The name is mixed in byte by byte, so that it can be lowercased without a copy.
 std::uint64_t observed_field_digest(std::uint64_t seed, const filters::ContentField& field) {
     constexpr std::uint64_t kMultiplier = 33;  // as in Bernstein's hash
     constexpr char kLowerCaseBit = 0x20;
@@ -77,8 +77,9 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
     sender.is_end_user =
         route_names_people ? end_user.has_value() : has_credential || !sender.cookies.empty();
 
-    // Many anonymous users have identical cookies, such as consent=yes, so include the client's address. Only
-    // the first address is the client's; the rest belong to proxies.
+    // If only cookies, or nothing at all, identify the sender, add the client's address, because many
+    // anonymous users have identical cookies, such as consent=yes. Only the first address in the list is the
+    // client's; the rest belong to proxies.
     if (!sender.is_end_user || (!end_user && !has_credential)) {
         const std::string addresses = filters::claimed_address(context);
         sender.digest =
@@ -147,7 +148,8 @@ bool Request::end_observation() {
         seen.unused_key_header = key_header;
     }
 
-    // A part of a batch never has `sent` set. Its upstream_time shows that the batch's call was sent.
+    // `sent` is never set for a request that went upstream inside a batched call. For such a request,
+    // upstream_time shows that the call was sent.
     const bool forwarded = sent || (!context.batch_group.empty() && upstream_time);
     if (forwarded && !key.empty()) seen.key = chained_hash(route->seed, key);
     if (forwarded && body.complete()) {

@@ -7,10 +7,11 @@
 namespace outrider::proxy {
 namespace {
 
-// A gRPC call with a longer deadline may be a watch.
+// A gRPC call whose deadline is longer than this may be a long-lived stream, such as a watch.
 constexpr Duration kUnaryDeadlineMax = std::chrono::minutes(1);
 
-// A server may send the response headers of a stream only with its first message.
+// Returns true if the request asks for a stream. A long wait for the response headers is then normal, because
+// a server may send them only with the stream's first message.
 bool asks_for_stream(const Request& request, const http::ServerStream& client) {
     if (request.context.grpc) return !client.request_complete();
     return request.head().upgrade ||
@@ -18,8 +19,8 @@ bool asks_for_stream(const Request& request, const http::ServerStream& client) {
                std::string_view::npos;
 }
 
-// Returns true if the request waits for more body bytes from its client. The client is not the cause while it
-// is waiting for 100 Continue, or while Outrider has stopped reading.
+// Returns true if the request is waiting for its client to send more of the body. Returns false if the client
+// cannot send, because it is waiting for 100 Continue or because Outrider has stopped reading.
 bool awaits_upload(const Request& request, const http::ServerStream& client) {
     if (request.head().expects_continue && !request.got_continue && client.request_bytes() == 0) return false;
     return !client.request_complete() && !request.body.read_disabled();
@@ -56,8 +57,8 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
     return out;
 }
 
-// The layers and the call record what they are waiting for, but only the client's stream shows whether the
-// client is the cause.
+// Corrects Request::waits_for, which the layers and the call set. They cannot see when the client is what
+// holds the request up; only the client's stream shows that.
 WaitsFor what_request_waits_for(const Request& request) {
     const http::ServerStream* const client = request.body.client();
     if (client == nullptr || request.waits_for == WaitsFor::kStream) return request.waits_for;

@@ -8,7 +8,8 @@
 namespace outrider::proxy {
 
 namespace {
-// Each worker polls, because the requests of another worker may fill the budget.
+// Each worker checks the budget this often. It has to poll, because the budget is shared, and other workers
+// may use it up.
 constexpr Duration kBudgetCheckInterval = std::chrono::milliseconds(250);
 
 // Other requests get a turn after this many evictions.

@@ -17,8 +17,8 @@ WorkerContext::~WorkerContext() = default;
 
 void WorkerContext::for_each_call(FunctionRef<void(Call&)> visit) {
     const uv::Loop::Event event(loop_);
-    // A visit may end any call, which removes that call from whichever list it is in. Moving calls between
-    // two lists keeps the iteration safe.
+    // A visit may end any call, which would invalidate an iterator. Instead, move all calls to a second list,
+    // and move each one back just before its visit. A call that ends simply leaves whichever list it is in.
     List<Call::Link> unvisited;
     while (Call::Link* const link = open_calls_.front())
         unvisited.push_back(*link);

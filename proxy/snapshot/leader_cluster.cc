@@ -15,12 +15,13 @@ bool uses(const config::RouteSettings& route, const config::ClusterSettings& clu
     return contains(route.clusters, cluster.name, &config::WeightedCluster::name);
 }
 
-// Returns the longest time that a healthy leader's sidecar may stay silent: its own wait plus all of its
-// attempts. Duration::max() means no limit.
+// Returns the longest time that a healthy leader's sidecar may take to respond: the time that the request
+// waits in that sidecar, plus the read timeouts of all its attempts. Duration::max() means no limit.
 Duration silence_max(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
     if (cluster.read_timeout == Duration(0)) return Duration::max();
-    // Assume a wait of at least the default timeout. A timeout of 0 would give no bound, and a shorter
-    // timeout ends the request by itself.
+    // The route's timeout limits the wait, but never assume less than the default timeout. A timeout of 0
+    // means "unlimited", and gives no usable bound. A short timeout needs no tight bound here, because it
+    // ends the request by itself.
     const Duration wait = std::max(route.timeout_or_default(), route.default_timeout);
     return wait + cluster.read_timeout_or_default() * route.retry.value_or(config::RetrySettings{}).attempts;
 }
@@ -35,9 +36,10 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
     config::ClusterSettings out;
     out.name = leader_cluster(group.name);
     out.limits.hold = config::hold_of(group);
-    // On a shared connection, an extra response from a service could reach the wrong client. These
-    // connections are safe to share, because they end at the leader's sidecar, which does not treat them as a
-    // single client when it reuses its own connections to the service (Call::stream_options).
+    // Sharing a connection among clients is normally risky, because a service that sends an extra response
+    // would deliver it to the wrong client. These connections end at the leader's sidecar, not at a service,
+    // so they are safe to share. That sidecar in turn knows that they carry many clients, and keeps those
+    // clients apart on its connections to the service (Call::stream_options).
     out.reuse = config::Reuse::kAlways;
 
     std::optional<std::uint32_t> max_pending;

@@ -47,8 +47,9 @@ bool matches_apart_from_path(const config::MatchSettings& match, const http::Req
     });
 }
 
-// Collects the settings of a route that depend on the path. A selector that reads no path segment has
-// `segment` 0. The cluster's hash_key is left out, because every endpoint can serve every key.
+// Collects the settings of a route that depend on the path. `segment` is 0 for a key that is not taken from
+// the path. The cluster's hash_key is left out: every endpoint can serve every key, so misreading that key
+// does no harm.
 filters::PathRoute path_route(const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
     filters::PathRoute out{.path = s.match.path, .prefix = s.match.path_prefix};
@@ -100,7 +101,9 @@ bool corrects_spelling(const config::RouteSettings& route) {
     return path_matches(route.match.path, route.match.path_prefix, target, kAnySpelling);
 }
 
-// Chooses the route for one reading of a path, which is one way in which a service may decode that path.
+// Chooses the route for one "reading" of a path, that is, one way in which a service may decode the path. A
+// route with a guard may take the request even if its pattern differs in letter case or a trailing slash.
+// routing.h defines "guard" and "own route".
 struct SpellingSearch {
     const ListenerEntry& listener;
     const http::RequestHead& head;
@@ -113,8 +116,9 @@ struct SpellingSearch {
     RouteChoice choose() const {
         const std::uint32_t taken = first_guard(kAnySpelling);
         if (taken == own) return {.route = &listener.routes[own]};
-        // A service may ignore only letter case, only the trailing slash, or neither. The guards must hold in
-        // each case.
+        // It is unknown which route the service would consider a match: it may ignore only letter case, only
+        // the trailing slash, or neither. The chosen route must have the guards of the matching route in each
+        // case.
         for (const std::uint32_t meant :
              {own, first_guard({.letter_case = true}), first_guard({.last_slash = true})}) {
             if (!keeps_guards(settings(meant), settings(taken), head.method_text()))
@@ -128,8 +132,8 @@ struct SpellingSearch {
         return *listener.routes[route].settings;
     }
 
-    // Returns the first route that has a guard and matches the path apart from the `ignored` differences.
-    // Returns `own` if there is no such route before it.
+    // Returns the first route before `own` that has a guard and matches the path apart from the `ignored`
+    // differences. Returns `own` if there is none.
     std::uint32_t first_guard(PathTolerance ignored) const {
         const auto takes = [&](std::uint32_t route) {
             return route < own && has_guard(settings(route), head.method_text()) && reachable(route) &&
@@ -139,17 +143,19 @@ struct SpellingSearch {
         return std::min(own, listener.index.first(host_of(head), path, takes));
     }
 
-    // Returns true if the route `own` names this exact path, in which case it keeps the request. A
-    // placeholder does not count where the guarded route has a literal segment: "/users/{id}" does not name
-    // "/users/ADMIN".
+    // Returns true if the route `own` lists this exact path, in which case the route `guarded` does not take
+    // the request from it. Matching through a placeholder is not enough where `guarded` has a literal
+    // segment. For example, "/users/{id}" does not keep "/users/ADMIN" from a guarded route for
+    // "/users/admin".
     bool own_names_path(std::uint32_t guarded) const {
         const std::string& pattern = settings(own).match.path;
         return !pattern.empty() && filters::reading_matches({.path = pattern}, path, decodings) &&
                count_ids(with_ids_from(pattern, pattern_of(listener.routes[guarded]))) == count_ids(pattern);
     }
 
-    // A route that is shadowed by an earlier one must not get requests in any spelling, because its cluster
-    // may be out of service.
+    // Returns true if an earlier route matches every request that `route` matches. Such a route normally gets
+    // no requests, so its cluster may be out of service. It must not get requests through another spelling
+    // either.
     bool is_shadowed(std::uint32_t route) const {
         const auto hides = [&](std::uint32_t earlier) {
             return earlier < route && config::shadows(settings(earlier).match, settings(route).match);
@@ -162,8 +168,9 @@ struct SpellingSearch {
 template <typename Matches, typename Reachable>
 RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead& head, std::string_view path,
                           unsigned decodings, const Matches& matches, const Reachable& reachable) {
-    // The index returns the routes for all spellings. A second search is needed only if one of them has a
-    // guard and does not match exactly, which is rare.
+    // The index offers the candidate routes for all spellings of the path. Find the first exact match, and
+    // note whether a route with a guard was skipped on the way. Only in that rare case is a second search
+    // needed.
     bool passed_guard = false;
     const std::uint32_t own = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
         const RouteEntry& route = listener.routes[candidate];
@@ -183,7 +190,8 @@ RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead
 }
 
 Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
-    // A crafted path can be decoded in hundreds of ways, so cache each route's search of the request headers.
+    // A crafted path can be decoded in hundreds of ways. Whether a route matches the host, method and headers
+    // does not depend on the decoding, so cache that result for each route.
     std::vector<std::optional<bool>> searched(listener.routes.size());
     const auto reachable = [&](std::uint32_t candidate) {
         std::optional<bool>& known = searched[candidate];
@@ -250,7 +258,8 @@ bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::
         if (choice.route != nullptr) return refuses(*choice.route);
         if (!choice.loses_guard) return false;
     }
-    // The service may interpret an ambiguous path as belonging to any route, so check them all.
+    // The path is ambiguous, so the service might take it for the path of any route. Refuse the caller if any
+    // route does.
     return std::any_of(listener.routes.begin(), listener.routes.end(), refuses);
 }
 

@@ -249,7 +249,8 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     return entry;
 }
 
-// The leader applies the guarded route's policies, so the forwarding route only needs the time limit.
+// Derives the route on which a follower forwards a guarded route's requests to the leader. It omits policies
+// such as retries and rate limits, because the leader applies them.
 config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     config::RouteSettings route;
     route.name = guarded.name + std::string(kLeaderSuffix);

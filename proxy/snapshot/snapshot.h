@@ -115,7 +115,7 @@ struct RouteEntry {
     // This is true for a forwarding route. No request matches such a route directly.
     bool forwards = false;
 
-    // This is true if the listener has content_routes. The route then needs an UserWriteLayer.
+    // This is true if the listener has content_routes. The route then needs a UserWriteLayer.
     bool invalidates = false;
 
     const RouteEntry* to_leader = nullptr;           // a guarded route's forwarding route
@@ -153,7 +153,7 @@ struct ListenerEntry {
 
     bool batches = false;  // a route has [route.batch]
 
-    // Holds the indexes of the `routes` with mode = "content". Of several routes that identify a person in
+    // Holds the indexes of the `routes` with mode = "content". Of several routes that identify an end user in
     // the same way, and share a store and a namespace, only the first is listed.
     std::vector<std::size_t> content_routes;
 

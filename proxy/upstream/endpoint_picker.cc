@@ -25,7 +25,8 @@ void EndpointPicker::configure(const config::ClusterSettings& settings,
 }
 
 std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set) {
-    // If a name resolves to the same endpoints again, the balancer keeps its position.
+    // If the endpoints are unchanged, as after most DNS lookups, keep the balancer, so that it does not lose
+    // its state.
     const bool same =
         std::equal(endpoints_.begin(), endpoints_.end(), set->begin(), set->end(),
                    [](const auto& previous, const auto& next) { return previous->address.id == next.id; });

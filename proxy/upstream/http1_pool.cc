@@ -12,12 +12,12 @@ PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
     return nullptr;
 }
 
-// Returns true while the large receive buffers of loopback connections add up to less than an eighth of the
-// worker's budget. Further connections get a small buffer, so their responses wait in the service
-// (docs/explanations/limits.md).
+// Returns true if another loopback connection may have a large receive buffer. Together, these buffers may
+// use an eighth of the worker's budget. Further connections get a small buffer, so that unread responses stay
+// in the service (docs/explanations/limits.md).
 //
-// Idle connections count, because a burst can reach all of them at once. It would be too late to react then:
-// both shrinking a large buffer and replacing its connection stall requests.
+// Idle connections count too, because a burst can fill all their buffers at once. Reacting only during the
+// burst would not work: shrinking a large buffer stalls requests, and so does replacing its connection.
 bool allows_large_buffer(const PoolContext& context) {
     constexpr std::size_t kBufferBytes = 2 * uv::TcpStream::kNearUpstreamBuffer;
     return context.sockets.large_buffers * kBufferBytes < context.loop.budget().worker_share() / 8;
@@ -32,9 +32,10 @@ http::ClientStream* Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     if (idle == nullptr && !endpoint->may_connect()) return nullptr;
     PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
 
-    // After a declined upgrade, the upstream may disagree with Outrider about where the next request begins,
-    // so the connection is closed. An NTLM or Negotiate login is exempt, because it needs the connection
-    // again, and no other client gets that connection.
+    // Do not reuse a connection after an upgrade request: if the upstream declines the upgrade, it may
+    // disagree with Outrider about where the next request begins. A pinned client (downstream.h) is exempt,
+    // because its NTLM or Negotiate login is tied to the connection, and no other client gets that
+    // connection.
     const bool logs_in = owner != nullptr && owner->pin_id() != 0 && head.framing == http::Framing::kNone;
     const bool last = http::has_unexpected_body(head) || (head.upgrade && !logs_in) ||
                       (owner != nullptr && options.last_of_client);
@@ -54,7 +55,8 @@ Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& 
 PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options) {
     PooledConnection* idle = first_idle(endpoint, owner);
 
-    // An exiting upstream closes all its connections, and the loop may not have noticed yet.
+    // Skip idle connections that must not be used. For a request that cannot be resent, check for a pending
+    // EOF: an exiting upstream closes all its connections, and the event loop may not have noticed yet.
     while (idle != nullptr &&
            ((options.sent_once && idle->end_arrived()) || !endpoint.trusts_connection(idle->opened))) {
         idle->abandon();
@@ -70,7 +72,8 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
     const bool too_small = idle->has_small_receive_buffer() && allows_large_buffer(context_) &&
                            endpoint.may_connect() && (owner == nullptr || owner->pin_id() == 0);
     if (too_old || too_small) {
-        // A server with few workers might not accept the new connection while the old one is open.
+        // Close the old connection first, because a server with few workers might not accept the new one
+        // while the old one is open.
         idle->abandon();
         return nullptr;
     }
@@ -198,12 +201,13 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
         return;
     }
 
-    // Each client keeps one connection to the endpoint, no matter how many other clients there are.
+    // A "spare" connection closes early if the endpoint has many idle connections. A client's only idle
+    // connection to the endpoint is never spare, no matter how many other clients there are.
     const bool spare = client == nullptr || first_idle(endpoint, client) != nullptr;
     if (client == nullptr) ++shared_idle_;
 
-    // Connections with small buffers are used last. Otherwise, each burst would replace more of them with
-    // large ones.
+    // Connections with small buffers are used last. take_idle() may replace such a connection when it picks
+    // one, so using them first would make each burst open more connections with large buffers.
     auto& candidates = client != nullptr ? client->idle : endpoint.http1.shared_idle;
     if (connection.has_small_receive_buffer()) {
         candidates.push_back(connection.link);
@@ -218,7 +222,8 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     if (spare && endpoint.http1.idle_count > kIdleKept)
         connection.close_when_idle_for(std::min(context_.settings.idle_timeout, kSurplusIdle));
 
-    // This may close the connection, so the connection must be in all its other lists by now.
+    // add() may close the connection, which removes it from all lists, so it must come after the insertions
+    // above.
     if (client != nullptr) context_.sockets.reserved_idle.add(connection);
     if (context_.pending.size() != 0) [[unlikely]]
         context_.pending.release();

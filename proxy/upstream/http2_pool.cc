@@ -37,7 +37,7 @@ class Http2Upstream final : public http2::ClientConnection {
     Endpoint* endpoint() const { return endpoint_.get(); }
     Instant opened() const { return opened_; }
 
-    // Returns null unless the connection is pinned.
+    // Returns the client whose NTLM or Negotiate login "pins" this connection (downstream.h), or null.
     const Downstream* owner() const { return owner_.get(); }
 
     Http2Load load() const {
@@ -49,8 +49,8 @@ class Http2Upstream final : public http2::ClientConnection {
                 .opening = !ready()};
     }
 
-    // Moves the connection to `peers`, the result of Http2Pool::peers_of(), before a request begins. If it is
-    // busy with another client's requests, it becomes shared instead.
+    // Moves the connection to `peers`, the result of Http2Pool::peers_of(), before a request begins. If the
+    // connection is busy with another client's requests, it moves to the endpoint's `shared` list instead.
     void assign_to(Peers* peers) {
         if (owner_) return;
         const bool taken = requests() != 0 && peers != list_;
@@ -85,8 +85,8 @@ class Http2Upstream final : public http2::ClientConnection {
         }
     }
 
-    // A spare connection is ready for the next request. It is not counted in the socket budget, which could
-    // otherwise reject the very request that would use it.
+    // A spare connection is idle and ready for the next request. It is left out of the socket budget. If it
+    // counted, the budget could be full and reject the very request that would use this connection.
     void set_spare(bool spare) {
         loop().budget().add_sockets(int{spare_} - int{spare});
         spare_ = spare;
@@ -94,8 +94,9 @@ class Http2Upstream final : public http2::ClientConnection {
     void return_if_idle() {
         Endpoint::Http2& lists = endpoint_->http2;
         if (owner_ || requests() != 0 || list_ == &lists.idle || !accepting()) return;
-        // The server may still close the connection because of a canceled request, so do not give it to
-        // another client.
+        // A request was canceled before the server showed that it accepted the request's headers. The server
+        // may still close the connection because of those headers, so do not give the connection to another
+        // client.
         if (has_unconfirmed_head()) {
             set_spare(list_ == &lists.shared);
             if (list_ == nullptr) retire();
@@ -115,8 +116,9 @@ class Http2Upstream final : public http2::ClientConnection {
         pool_.context_.pending.release_soon();
     }
 
-    // The last stream may run for hours, so a connection releases its slot as soon as it retires. A pinned
-    // connection keeps its slot until it closes, because its client can make it retire at any time.
+    // A retired connection takes no new requests, but its last stream may run for hours, so it releases its
+    // slot now. A pinned connection keeps its slot until it closes. Its client can make it retire at any
+    // time, and could otherwise open any number of connections.
     void on_retired() override {
         if (owner_) return;
         move_to(nullptr);
@@ -186,7 +188,8 @@ http::ClientStream* Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
             connection = nullptr;
             break;
         }
-        // An exiting upstream closes all its connections, and the loop may not have noticed yet.
+        // For a request that cannot be resent, check whether the connection is already closed: an exiting
+        // upstream closes all its connections, and the event loop may not have noticed yet.
         const bool closed = idle && options.sent_once && connection->peer_gone(true);
         if (!closed && endpoint->trusts_connection(connection->opened())) break;
         connection->retire();
@@ -196,8 +199,9 @@ http::ClientStream* Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
     connection->assign_to(peers_of(*endpoint, options));
 
-    // Do not pass the GOAWAY to a follower that forwards to this leader, because it has no other replica to
-    // go to. Its requests have last_of_client set.
+    // If the local service sends GOAWAY on this connection, pass it on to the client, so that the client
+    // picks a replica again. Skip a follower that forwards requests to this leader, because it has no other
+    // replica to go to. Such requests have last_of_client set.
     if (context_.local && options.client != nullptr && options.client->speaks_http2() &&
         !options.last_of_client)
         connection->pass_goaway_to(*options.client);
@@ -231,8 +235,8 @@ Http2Pool::Choice Http2Pool::choose(Endpoint& endpoint, const StreamOptions& opt
         choice.consider(link.connection, link.connection.load());
     }
 
-    // A displaced connection still counts here. Otherwise, a new connection would soon take its slot, only to
-    // be displaced again.
+    // A connection that displace() has retired counts against the limit until it closes. Otherwise, a new
+    // connection would soon take the freed slot, only to be displaced in turn.
     const bool may_open =
         owner != nullptr ? has_slot(owner) : context_.slots_used + displaced_ < context_.slots_max;
     return choice.best() != nullptr || (may_open && endpoint.may_connect())

@@ -57,8 +57,8 @@ void PendingQueue::push_reserved(Waiter& waiter) {
 }
 
 void PendingQueue::release() {
-    // When the last endpoint becomes unusable, all waiters are released once. They either rejoin the queue in
-    // order or are rejected.
+    // If the last endpoint has become unusable while requests were waiting for a connection, release all
+    // waiters once. Each then either rejoins the queue, in order, to wait for an endpoint, or is rejected.
     const bool release_all = waiting_for_connection_ != 0 && capacity_.no_endpoint();
 
     // A released waiter may rejoin at the end of the queue. The count keeps it from being visited twice.
@@ -79,8 +79,9 @@ void PendingQueue::release() {
         (*next).on_next_in_line();
 }
 
-// After an outage, each response releases more waiters (see Recovery). The timer checks again in case a
-// response is late, or more waiters may start than one loop iteration allows.
+// Returns true if another waiter may start now. After an outage, only a few start at a time, and each
+// response lets more start (recovery.h). If this returns false, a timer tries again, because the next
+// response may take long, or only the limit per loop iteration was reached.
 bool PendingQueue::may_release(std::size_t released) {
     if (!recovery_.active()) return true;
     const bool room = capacity_.within_unproven_connections(recovery_.limit(loop_.now()));

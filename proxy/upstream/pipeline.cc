@@ -88,8 +88,10 @@ std::optional<PipelineEnd> Pipeline::why_withheld(const ResponseHead& head) cons
     if (names_later_request(head.tag)) return PipelineEnd::kReordered;
     if (!awaits_proof()) return std::nullopt;
 
-    // A server that has discarded part of the pipelined request responds to the rest with 400. A server that
-    // has discarded all of it may send 408 before it closes the idle connection.
+    // This response is for the second request of the "proof", the test of whether the server handles two
+    // requests that arrive together (pipeline.h). A server that discarded the start of that request responds
+    // to the rest with 400. A server that discarded all of it may send 408 before it closes the idle
+    // connection.
     if (head.status == 400 || head.status == 408) return PipelineEnd::kProofFailed;
     const bool has_stalled = last_response_.has_value();
     return has_stalled ? std::optional(PipelineEnd::kProofLate) : std::nullopt;
@@ -197,8 +199,8 @@ std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pip
     const PipelineEnd end = pipeline.ended().value_or(PipelineEnd::kCanceled);
     if (end == PipelineEnd::kProofLate && unfit_ == Unfit::kDiscards) mark_fit();
 
-    // Ignore a pipeline that was opened before the upstream was found to be unfit for pipelining, because it
-    // adds no information.
+    // If the upstream is already considered unfit for pipelining, this pipeline was opened before that
+    // decision, and its end adds no information.
     if (!can_pipeline(now)) return std::nullopt;
     if (end == PipelineEnd::kHttp10) return mark_unfit(Unfit::kHttp10, now);
     if (end == PipelineEnd::kProofFailed) return mark_unfit(Unfit::kDiscards, now);

@@ -45,7 +45,8 @@ class UpstreamPipeline final : public PipelineDriver {
 
 namespace {
 
-// Delays the next connection after one that failed to open, or that ended before its first response.
+// If a connection fails to open, or ends before its first response, the next one is opened only after this
+// delay.
 constexpr Duration kOpenPause = std::chrono::seconds(1);
 constexpr std::string_view kSlowerWhenPipelined = "it responds slower to pipelined requests";
 constexpr std::string_view kReorders = "it responds out of order";
@@ -98,9 +99,9 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     return &stream;
 }
 
-// Returns true if a request can use a pooled connection without making others wait. Slots are kept free for
-// the pipelines that are not open yet. One more slot is kept free, because the cluster admits no request
-// without one.
+// Returns true if a request can use a pooled connection without making others wait. Connection slots
+// (pool_context.h) must remain for the pipelines that are not open yet. One more slot must remain, because
+// without a free slot the cluster may refuse to admit even a request that would be pipelined.
 bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
     const std::size_t wanted = limits().connections;
     const std::size_t unopened = wanted - std::min(wanted, endpoint.pipelines.connections.size());
@@ -162,8 +163,8 @@ bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const 
 UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     const config::ClusterSettings& settings = context_.settings;
     Endpoint::Pipelines& pipelines = endpoint->pipelines;
-    // Without a read_timeout, the connection of the last pipelining test may still be open if that test
-    // stalled.
+    // This connection tests whether pipelining works again. Retire the connection of the previous test first:
+    // if that test stalled and there is no read_timeout, it is still open.
     if (pipelines.support.unfit()) retire(*endpoint);
 
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,

@@ -63,7 +63,7 @@ class PipelinePool final : private PipelineOwner {
     }
 
     // With `connections = 1`, speeds are not compared. That setting guarantees a single order for all
-    // requests, and a pooled request could overtake the others.
+    // requests, and a pooled request could get ahead of the others.
     bool compares_speed() const { return limits().connections > 1; }
 
     bool has_room_in_pool(const Endpoint& endpoint) const;

@@ -10,12 +10,14 @@ namespace {
 // short latency.
 constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
 
-// With the offset, "slower" means by more than 20 % plus 1 ms.
+// One latency is "slower" than another if their ratio exceeds this. Together with kLatencyOffset, that means
+// by more than 20 % plus 1 ms.
 constexpr double kSlowerRatio = 1.2;
 constexpr double kChangedRatio = 3;
 
-// Pooled requests "fail more" if their share of failures exceeds twice that of pipelined ones by this margin.
-// The margin also applies to unanswered connections, since a few may only have a slow first request.
+// Pooled requests "fail more" if their failure rate is above twice the rate of pipelined requests plus this
+// margin. The same margin is the share of connections that may still await their first response, since a few
+// may merely have a slow first request.
 constexpr double kFailureMargin = 0.1;
 constexpr Duration kShedFor = std::chrono::seconds(5);
 
@@ -25,16 +27,17 @@ constexpr std::uint64_t kSpeedWindowResponsesMin = 32;
 constexpr std::uint64_t kSampleSize = 8;
 constexpr Duration kSampleWaitMax = std::chrono::seconds(1);
 
-// A trial's window begins after this many times the pipelined latency, so that pipelines can drain and pooled
-// connections can open.
+// In a trial, all requests use pooled connections for a moment (pipeline_speed.h). Its measurement starts
+// after this many times the pipelined latency, so that pipelines can drain and pooled connections can open.
 constexpr int kTrialLeadIn = 2;
 
-// The verdict "pipelined" stays valid longer after a trial, because a trial opens many connections.
+// How long the verdict "pipelined" stays valid. It lasts longer if it took a trial to reach it, because a
+// trial opens many connections and should not be repeated often.
 constexpr Duration kVerdictAfterSample = std::chrono::seconds(1);
 constexpr Duration kVerdictAfterTrial = std::chrono::seconds(20);
 
-// The verdict "pooled" stays valid for this many times the delay that pipelining added, so that a close
-// result, which may be wrong, expires soon.
+// The verdict "pooled" stays valid for this many times the delay that pipelining added. A close result may be
+// wrong, and this makes it expire soon.
 constexpr int kVerdictPerDelay = 200;
 
 // A verdict stays valid longer each time that a trial confirms it, because every comparison slows down some
@@ -80,8 +83,8 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& m
     if (phase_ == Phase::kTrial && pooled_fail_more()) return abort_trial(now);
     if (now < *window_began_) return std::nullopt;
 
-    // A request that the pipeline returned must be sent again, so add the latency of a pooled request to its
-    // wait.
+    // A request that the pipeline handed back without a response must be sent again, so add the typical
+    // latency of a pooled request to the time that it has already waited.
     window_.add(measurement.returned ? measurement.latency + sample_.typical() : measurement.latency);
     if (window_.count() < kSpeedWindowResponsesMin || now - *window_began_ < kSpeedWindowMin)
         return std::nullopt;
@@ -109,8 +112,8 @@ bool PipelineSpeed::pooled_fail_more() const {
            failure_share() > 2 * pipelined_failure_share_ + kFailureMargin;
 }
 
-// Starts a new comparison if the verdict has expired, the latency has changed much, or pooled requests fail.
-// The service's handlers may have become slower or faster.
+// Starts a new comparison if the verdict has expired, if pooled requests fail more, or if the latency has
+// changed by kChangedRatio, which suggests that the service's handlers have become slower or faster.
 void PipelineSpeed::review_verdict(Instant now) {
     const Duration latency = window_.typical();
     const double change = slower_ ? latency_ratio(reference_, latency) : latency_ratio(latency, reference_);
@@ -150,8 +153,9 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
     const Duration pooled = window_.typical();
     const Duration window = now - *window_began_;
 
-    // On a busy server, pooled requests may be fast only because they starve those left in the pipelines. In
-    // that case, the server completes no more requests than before.
+    // On a busy server, pooled requests may be fast only because they take time away from the requests that
+    // are still in the pipelines. The sign of this is that the pipelines have not drained, and that
+    // throughput has not clearly risen.
     const bool drained = now - last_pipelined_at_ > window / 2;
     const bool starves = !drained && window_rate(now) <= kSlowerRatio * pipelined_rate_;
     const Verdict verdict{.slower = !starves && latency_ratio(reference_, pooled) > kSlowerRatio,

@@ -7,7 +7,7 @@
 //   1. The sample. Eight requests that would wait behind others take a pooled connection, one at a time. If
 //      these are not clearly faster than the rest, the verdict is "pipelined".
 //   2. The trial. All requests take pooled connections for a moment. The sample alone can mislead: at a
-//      server that is short of CPU, its few requests are faster only because they overtake the others. Only a
+//      server that is short of CPU, its few requests are faster only because they jump the queue. Only a
 //      faster trial means "pooled". A server may limit its connections, so a trial is aborted if requests
 //      fail or connections hang.
 // A verdict remains valid for a time that grows with the comparison's cost, or until the latency changes

@@ -42,7 +42,8 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     const config::ClusterSettings& next = *entry.settings;
     const config::ClusterSettings& previous = context_.settings;
 
-    // A multiplexed connection that is never idle would keep its old timeouts forever.
+    // Replace HTTP/2 and pipelined connections if their settings have changed. Such a connection may never
+    // become idle, and would then keep its old settings forever.
     const bool keep_multiplexed = next.pipelining == previous.pipelining &&
                                   next.connect_timeout == previous.connect_timeout &&
                                   next.read_timeout_or_default() == previous.read_timeout_or_default() &&
@@ -127,8 +128,8 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
 
-    // A pinned client is logged in at one endpoint. A hash key still takes precedence, because it determines
-    // where the data is.
+    // A "pinned" client has logged in with NTLM or Negotiate on a connection to one endpoint, so keep using
+    // that endpoint. A hash key takes precedence, because it determines which endpoint has the data.
     if (client != nullptr && client->pin_id() != 0 && hash == 0) {
         Endpoint* const pinned =
             is_http2 ? http2_.pinned_endpoint(*client, avoid) : http1_.pinned_endpoint(*client, avoid);
@@ -138,8 +139,9 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     return check_limits(endpoint, protocol, client, /*any_endpoint=*/hash == 0);
 }
 
-// Evicts an attempt that is still waiting for a late response. Otherwise, one hung handler or endpoint could
-// use up a limit for a minute.
+// Makes room by evicting an attempt whose client has already timed out, and that only waits to store a late
+// response. Otherwise, such attempts on one hung handler or endpoint could exhaust max_requests or
+// max_connections for a minute.
 bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     for (LateAttempt& attempt : late_) {
         if (why == Admission::kRequestsBusy || attempt.endpoint().get() != &wanted ||
@@ -151,8 +153,9 @@ bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     return false;
 }
 
-// Returns true if `attempt` may be evicted in favor of a request for the same endpoint. max_connections
-// protects an endpoint's processes or threads, and closing a connection does not free them.
+// Returns true if `attempt` may be evicted in favor of a request for the same endpoint. With max_connections,
+// that is not allowed while the endpoint is presumed to be working on the attempt. The limit protects the
+// endpoint's processes or threads, and closing the connection would not free the one in use.
 bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
     return context_.settings.limits.max_connections == 0 || !attempt.occupies_endpoint();
 }
@@ -183,8 +186,8 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, boo
     if (freed_slot) return true;
     if (!any_endpoint) return false;
 
-    // Look for a stream at another endpoint. A shared connection may never become idle, so waiting for its
-    // slot could take hours.
+    // Look for a free stream at another endpoint instead of waiting for a slot. A shared HTTP/2 connection
+    // may never become idle, so the wait could take hours.
     for (const Ref<Endpoint>& other : all()) {
         if (!picker_.is_usable(*other) || !Http2Pool::has_stream(*other, owner)) continue;
         endpoint = other;
