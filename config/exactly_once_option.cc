@@ -12,8 +12,9 @@
 namespace outrider::config {
 namespace {
 
-// Rejects a comma-separated list or another router's pattern syntax, which would match no request. A handler
-// skips its mark if the request has no claim, so the mistake would otherwise go unnoticed until a crash.
+// Rejects a comma-separated list of paths, and the pattern syntax of other routers, such as "/orders/:id".
+// Such a path would match no request, so no request would get exactly-once protection. Nothing else reveals
+// the mistake before a crash, because a handler simply skips outrider.mark() for an unprotected request.
 Result<void> check_exactly_once_path(std::string_view path) {
     if (const Result<std::string> valid = parse_path(path); !valid) return valid.error();
     if (path.find(',') != std::string_view::npos)

@@ -55,7 +55,7 @@ void check_control_table(TableReader& control, const ControlSettings& out) {
     if (!is_loopback(out.peer_listen.host)) return;
     for (const auto& [name, address] : out.peers) {
         if (name == out.name || is_loopback(address.host)) continue;
-        // This is only a warning, because a tunnel may end on this host.
+        // This is only a warning, because the remote peer may reach the loopback address through a tunnel.
         control.warning(control.has("peer_listen") ? "peer_listen" : "peers",
                         "peer_listen is " + to_string(out.peer_listen) + ", where " + name + " (" +
                             to_string(address) + ") cannot reach this node");
@@ -99,7 +99,7 @@ void read_secret(TableReader& control, ControlSettings& out) {
     if (control.has("secret") || out.allow_anonymous || out.tls == tls::Mode::kMutual) return;
 
     const bool api_open = !is_loopback(out.api_listen.host);
-    // With "public", peers still present certificates to each other.
+    // With tls = "public", an exposed peer port is safe, because peers must still present certificates.
     if (!api_open && (is_loopback(out.peer_listen.host) || out.tls == tls::Mode::kPublic)) return;
     control.error(
         api_open ? "api_listen" : "peer_listen",

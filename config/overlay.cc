@@ -65,8 +65,9 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
     return out;
 }
 
-// Maps each guarded route of the local config file to the first route of the config version that matches all
-// its requests. Without such a route, the pointer is one past the version's last route.
+// For each route with a leader_guard in the local config file, finds the first route of the config version
+// that matches all of the guarded route's requests. If there is none, the pointer is one past the version's
+// last route.
 using CoveringRoutes = std::map<const RouteSettings*, const RouteSettings*>;
 
 CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
@@ -81,13 +82,13 @@ CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
     return out;
 }
 
-// Returns whether a route of the config version may reach a guarded endpoint. `own_routes` are the routes by
-// which the local config file reaches that endpoint. The file may let some requests bypass the guard, such as
-// health checks. A version may let only those same requests bypass it.
+// Returns whether `route`, from the config version, may reach an endpoint that the local config file protects
+// with a leader_guard. `own_routes` are the file's routes to that endpoint. The file may let some requests
+// bypass the guard, such as health checks. A version may let only those same requests bypass it.
 bool is_allowed_by_local_config(const RouteSettings& route, const CoveringRoutes& covering,
                                 const std::set<const RouteSettings*>& own_routes) {
-    // Stays true as long as, for every guarded route seen so far, the version has a route before `route` that
-    // takes its requests.
+    // True while `route` cannot get the requests of any guarded route seen so far, because earlier routes of
+    // the version take those requests.
     bool shielded = true;
     for (const RouteSettings* const own_route : own_routes) {
         if (!route.leader_guard.empty() && own_route->leader_guard == route.leader_guard) return true;
@@ -127,8 +128,8 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
     }
 }
 
-// Returns the routes and clusters of the version in use. Errors are ignored, because this sidecar may be
-// unable to serve that version.
+// Returns the routes and clusters of the service's current config version. That version may be invalid on
+// this sidecar, but it is only needed for a comparison, so its errors are ignored.
 Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup& env) {
     const auto allowed = routing_variables(own);
     const EnvLookup limited = [&](const std::string& name) {
@@ -143,14 +144,14 @@ Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup&
     return read_sections(root, routing, "");
 }
 
-// Pairs settings with their document. Messages take route names from the document, because its variables are
-// not expanded.
+// Pairs settings with the document from which they were read. Messages take route names from the document,
+// where variables are not expanded, so that they cannot reveal a variable's value.
 struct Routing {
     const Settings& settings;
     const Value& document;
 };
 
-// Reports an error for each lost guardrail that the proposal does not allow.
+// Reports an error for each failed safety check (safety_checks.h) that the proposal does not allow.
 class LossReporter {
   public:
     LossReporter(const Proposal& proposal, Diagnostics& diagnostics)
@@ -176,7 +177,8 @@ class LossReporter {
     }
 
   private:
-    // A sidecar's report to the control plane is limited to ten lines, and all three guardrails must fit.
+    // A sidecar's report to the control plane is limited to ten lines, which must hold the errors of all
+    // three safety checks.
     static constexpr std::size_t kPerSafetyCheckMax = 3;
 
     const Proposal& proposal_;
@@ -202,9 +204,9 @@ void check_safety_checks(const Routing& own, const Routing& version, const Propo
             reporter.add(found, reported.back());
         }
 
-        // A guardrail that the version in use has already lost is not reported again. The local config file's
-        // other guardrails are still checked, because one version could remove a route and the next could
-        // restore it unprotected.
+        // Also compare the new version with the local config file. Otherwise, one version could remove a
+        // protected route, and the next could restore it without the protection. Skip the file's protections
+        // that the version in use has already lost.
         std::set<std::pair<std::string_view, std::size_t>> lost;
         for (const Weakening& found :
              lost_from_own.empty() ? lost_from_own : weakenings(own.settings, in_use))
@@ -266,8 +268,8 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
         if (found.unknown_key) found.reason += "; this is outrider " OUTRIDER_VERSION;
     }
 
-    // The guardrails are checked after the variables are concealed. Their messages quote no value, and must
-    // stay intact even if a variable's value equals one of their words.
+    // Run the safety checks after the variables are concealed. Their messages quote no values, and concealing
+    // would garble a message in which a word happens to equal a variable's value.
     if (valid && proposal != nullptr)
         check_safety_checks({*alone.settings, own_document}, {settings, version_document}, *proposal, env,
                             diagnostics);

@@ -7,9 +7,9 @@
 //     version could leak a secret.
 //   * The file puts a leader_guard in front of an endpoint, and the version lets the same requests reach that
 //     endpoint unguarded. A follower's service could then get writes.
-//   * A proposed version loses a guardrail (safety_checks.h) that `--allow` does not name. The proposal is
-//     compared with the current version, and with those of the file's guardrails that the current version
-//     still has.
+//   * A proposed version fails a safety check (safety_checks.h) that `--allow` does not name. The proposal
+//     is compared with the current version. It is also compared with the file, except for the protections
+//     that the current version has already lost.
 #pragma once
 
 #include <string>
@@ -28,10 +28,10 @@ struct Layer {
 
 // Describes the rollout of a version that is not committed yet.
 struct Proposal {
-    // Holds the text of the current version. Empty if the sidecars use their own files.
+    // Holds the text of the current version. Empty if the sidecars use their local config files.
     std::string_view in_use{};
 
-    // Lists the guardrails that the operator has named in `--allow`.
+    // Lists the safety checks that the operator has named in `--allow`.
     std::vector<std::string> allow{};
 
     // True if some sidecars try the version before the others get it. The option `--now` makes it false.
@@ -40,7 +40,7 @@ struct Proposal {
 
 // Returns the combined settings, or the errors. Each diagnostic names the file or the version, whichever it
 // is about. If `own` has errors, only its diagnostics are returned. `proposal` is null for a committed
-// version, whose guardrails are not checked. The other arguments are those of parse().
+// version, which skips the safety checks. The other arguments are those of parse().
 LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Proposal* proposal,
                         const EnvLookup& env, const std::string& host_name,
                         std::optional<Bytes> memory_limit = {});

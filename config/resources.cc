@@ -8,7 +8,7 @@ namespace {
 
 constexpr std::uint64_t kShareUnit = std::uint64_t{1} << 20;
 
-// Returns one of `parts` equal parts of the limit in whole MiB, at least 1 MiB and at most `preset`.
+// Returns `limit` divided by `parts`, in whole MiB. The result is at least 1 MiB and at most `preset`.
 Bytes share(Bytes preset, std::optional<Bytes> limit, std::uint64_t parts) {
     if (!limit) return preset;
     return std::min(preset,

@@ -66,8 +66,8 @@ struct Side {
 // Returns true if every client that may call `narrow` may also call `wide`.
 bool admits_all(const Route& wide, const Route& narrow) {
     if (wide.callers.empty() || narrow.callers.empty()) return wide.callers.empty();
-    // Each pattern of `narrow` is treated as a caller's name. Only a pattern that is at least as wide matches
-    // that name.
+    // Test each pattern of `narrow` as if it were a caller's name. For example, the pattern "a/*" matches the
+    // name "a/b/*", but the pattern "a/b/*" does not match the name "a/*".
     return std::all_of(narrow.callers.begin(), narrow.callers.end(),
                        [&](const std::string& pattern) { return tls::is_listed(wide.callers, pattern); });
 }
@@ -114,9 +114,12 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
     return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_selector);
 }
 
-// Returns whether to ignore `route` when comparing idempotency settings. A route that responds or redirects
-// executes nothing, but the keys must still exist when a later change removes that route. The exception is a
-// 307 or 308 for all requests of `keyed`, because clients would then send each retry somewhere else.
+// Returns whether to ignore `route` when following the requests of `keyed`, a route with idempotency keys. A
+// route that responds or redirects executes nothing, so it is harmless by itself. But a later change may
+// remove it, so the comparison continues with the routes after it, which must still find the keys.
+//
+// The exception is a 307 or 308 redirect of all requests of `keyed`, because clients would then send each
+// retry somewhere else.
 bool is_skipped(const Route& route, std::string_view safety_check, const Route& keyed) {
     if (safety_check != kKeys) return false;
     if (!route.redirect) return route.respond.has_value();
@@ -129,7 +132,8 @@ MatchSettings in_lower_case(MatchSettings match) {
     return match;
 }
 
-// Returns true if `one` ignores an account header that `other` includes in the digests of its keys.
+// Returns true if `one` ignores an account header, such as X-Merchant-Id, that `other` hashes into the IDs of
+// its keys.
 bool ignores_more_accounts(const IdempotencySettings& one, const IdempotencySettings& other) {
     return std::ranges::any_of(one.ignore_headers, [&](const std::string& name) {
         return names_account(name) && !other.ignores(name);
@@ -162,8 +166,9 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     // Switching to mode = "content" keeps the keys that clients send, but not the keys of webhooks.
     if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "loses its stored idempotency keys, because its mode changes";
-    // Only the listed methods count, not the PUT and DELETE that on_unknown = "exactly-once" adds, because an
-    // alert recommends changing "exactly-once" to "reject".
+    // Compare only the listed methods, not the PUT and DELETE that on_unknown = "exactly-once" adds
+    // implicitly. An alert recommends changing "exactly-once" to "reject", and that change must pass this
+    // check.
     if (contains(before.methods, method) && !contains(after.methods, method))
         return "loses the stored idempotency keys of one of its methods";
     if (after.key_ttl() < before.key_ttl())
@@ -183,7 +188,8 @@ std::vector<std::string> methods_with_keys(const IdempotencySettings& keys) {
 
 // ---- ranges ----
 
-// Returns the names of the clusters that may get a request with `key`. A null `key` stands for any key.
+// Returns the names of the clusters that may get a request with the shard key `key`. A null `key` stands for
+// any shard key.
 std::vector<std::string> clusters_for(const Route& route, const std::string* key) {
     std::vector<std::string> out;
     if (route.ranges && key != nullptr) {
@@ -243,7 +249,7 @@ class Comparison {
     }
 
   private:
-    // Returns why a request loses a guardrail at `new_route`, or "" if it loses none. `new_route` is null if
+    // Returns why a request loses a protection at `new_route`, or "" if it loses none. `new_route` is null if
     // no route matches the request.
     using LossCheck = FunctionRef<std::string_view(const Route* new_route, const std::string& method)>;
 
@@ -266,8 +272,9 @@ class Comparison {
             {.safety_check = safety_check, .before = old_index, .after = new_index, .reason = reason});
     }
 
-    // Asks `judge` about each new route in `candidates` that gets requests of the old route. Only requests
-    // with one of `methods` count, or all if that list is empty. Returns whether a loss was recorded.
+    // Follows the requests of an old route to the new routes in `candidates`, and calls `loss_check` for each
+    // one that gets some of those requests. If `methods` is not empty, only requests with these methods
+    // count. Returns whether a loss was recorded.
     bool follow(std::string_view safety_check, std::size_t old_index, const std::vector<std::string>& methods,
                 const std::vector<std::size_t>& candidates, LossCheck loss_check) {
         const Route& old_route = old_.routes[old_index];
@@ -292,8 +299,8 @@ class Comparison {
             }
 
             std::optional<MatchSettings> both = overlap(*wanted, new_route.match, work_);
-            // A route with idempotency keys also gets the paths that differ from its own only in letter case.
-            // So the new route may take such requests from an old route that matches by prefix.
+            // A route with idempotency keys also matches its path in any other letter case. For example, a
+            // new route for /pay may take requests for /Pay from an old route that matches by prefix.
             if (!both && safety_check == kKeys && new_route.idempotency && old_route.match.path.empty())
                 both = overlap(wanted_in_lower_case, lower_case_matches_[new_index], work_);
             if (!both) continue;
@@ -314,10 +321,12 @@ class Comparison {
         return true;
     }
 
-    // Returns the reason that `judge` gives for `requests`, or "" if earlier routes, old or new, take all the
-    // affected requests. A `new_index` past the last route means that no new route matches. shadows() cannot
-    // detect that several routes cover `requests` together, so the requests are split by method and path into
-    // parts that only a single route can cover.
+    // Returns the reason that `loss_check` gives for `requests`. Returns "" if no request really moves from
+    // the old route to the new one, because earlier routes on either side take them all. A `new_index` past
+    // the last route means that no new route matches.
+    //
+    // Several earlier routes may cover `requests` together, but shadows() tests only one route at a time. The
+    // requests are therefore split by method and path, and each part is tested separately.
     std::string_view check_requests(std::string_view safety_check, MatchSettings requests,
                                     std::size_t old_index, std::size_t new_index, LossCheck loss_check) {
         const std::string& listener = old_.routes[old_index].listener;
@@ -350,8 +359,8 @@ class Comparison {
         return {};
     }
 
-    // Looks for a new route that lets more callers reach the upstream and the paths of the old route: from
-    // another listener, by a rewrite, or for another host. The first such route is recorded as a loss.
+    // Looks for a new route through which additional callers can reach the old route's paths on its upstream.
+    // Such a route may use another listener, a rewrite or another host. Records the first one as a loss.
     void find_bypass(std::size_t old_index) {
         const Route& old_route = old_.routes[old_index];
         const MatchSettings protected_paths = upstream_view(old_route);
@@ -369,7 +378,7 @@ class Comparison {
                 !overlap(protected_paths, upstream_view(new_route), work_))
                 continue;
             if (alike && overlap(old_route.match, new_route.match, work_))
-                continue;  // follow() has judged it
+                continue;  // follow() has checked it
             for (const WeightedCluster& choice : old_route.clusters) {
                 const Endpoints& endpoints = old_.cluster(choice.name).endpoints;
                 if (!intersect(gained, endpoints) || (alike && was_open(endpoints))) continue;
@@ -390,8 +399,8 @@ class Comparison {
         });
     }
 
-    // Returns the endpoints of a new route that its requests and callers could not reach through
-    // an old route.
+    // Returns the endpoints that a new route makes newly reachable. These are its endpoints, minus those to
+    // which an old route already sent the same requests from the same callers.
     Endpoints endpoints_gained(std::size_t new_index) {
         const Route& new_route = new_.routes[new_index];
         Endpoints gained;
@@ -460,7 +469,8 @@ class Comparison {
                std::none_of(old_route.clusters.begin(), old_route.clusters.end(), gains_from);
     }
 
-    // Returns whether both routes send `key` to the same shard. A null `key` stands for any key.
+    // Returns whether both routes send the shard key `key` to the same shard. A null `key` stands for any
+    // shard key.
     bool keeps_shard(const Route& old_route, const Route& new_route, const std::string* key) {
         for (const std::string& before : clusters_for(old_route, key)) {
             for (const std::string& after : clusters_for(new_route, key)) {

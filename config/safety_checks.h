@@ -1,14 +1,14 @@
-// Implements the safety checks for config changes: finds the guardrails that are lost when new routes and
-// clusters replace old ones, in a rollout (docs/reference/rollouts.md) or a reload. A guardrail is a
-// protection that a change must not remove by accident: the list of allowed callers, the idempotency keys, or
-// the placement of keys on shards.
+// Implements the safety checks for config changes: finds the protections that are lost when new routes and
+// clusters replace old ones, in a rollout (docs/reference/rollouts.md) or a reload. There is one check for
+// each protection that a change must not remove by accident: the list of allowed callers, the idempotency
+// keys, and the placement of keys on shards.
 //
 // The comparison follows requests, not route names. It looks at each pair of an old and a new route that can
 // get the same request, so it notices routes that are added, reordered, widened or removed.
 //
 // Invariants:
 //   * A reason is a constant string. It quotes no value, since a value may come from an environment variable.
-//   * The number of comparisons is bounded. Beyond the bound, a guardrail counts as lost.
+//   * The number of comparisons is bounded. Beyond the bound, a protection counts as lost.
 #pragma once
 
 #include <cstddef>
@@ -22,18 +22,18 @@
 
 namespace outrider::config {
 
-// These name the guardrails, as the option `--allow` does. The comments say what follows from each loss.
+// These name the safety checks, as the option `--allow` does. The comments say what follows from each loss.
 inline constexpr std::string_view kCallers = "callers";  // more clients may call
 inline constexpr std::string_view kKeys = "keys";        // a retry could run twice
 inline constexpr std::string_view kRanges = "ranges";    // a key gets another shard
 
-// Returns whether losing this guardrail also requires `--now`, which skips the canary phase. During that
-// phase the old and the new config version run side by side, and they would disagree about keys.
+// Returns whether allowing this safety check to fail also requires `--now`, which skips the canary phase.
+// During that phase the old and the new config version run side by side, and they would disagree about keys.
 constexpr bool needs_now(std::string_view safety_check) {
     return safety_check != kCallers;
 }
 
-// One guardrail that one old route loses. Both views point at constants.
+// One protection that one old route loses. Both views point at constants.
 struct Weakening {
     std::string_view safety_check;
     std::size_t before = 0;  // index of the old route
@@ -46,11 +46,11 @@ struct Weakening {
     std::string_view reason;
 };
 
-// Returns what is lost if `after` replaces `before`, with at most one entry for each guardrail and old route.
-// Only routes and clusters are compared.
+// Returns what is lost if `after` replaces `before`, with at most one entry for each safety check and old
+// route. Only routes and clusters are compared.
 std::vector<Weakening> weakenings(const Settings& before, const Settings& after);
 
-// Returns the guardrails that occur in `found`, sorted and each once.
+// Returns the safety checks that occur in `found`, sorted and each once.
 std::vector<std::string> safety_checks_of(const std::vector<Weakening>& found);
 
 // Returns the cluster's endpoints, or the name that it discovers, in a canonical form for comparisons. Each

@@ -1,5 +1,5 @@
-// Each visitor here starts with empty settings and adds one table under every key, so that it sees every
-// default.
+// The visitors in this file start with empty settings. Wherever a table can appear, they add one, so that
+// they visit every setting with its default value.
 #include "config/schema.h"
 
 #include <vector>

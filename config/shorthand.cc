@@ -74,7 +74,8 @@ Result<OptionAddress> parse_option_address(std::string_view text,
 Result<OptionAddress> parse_upstream(std::string_view text, const std::string& directory) {
     Result<OptionAddress> to =
         parse_option_address(expand_address(text, "localhost", "localhost", directory), parse_endpoint);
-    // Servers print the wildcard address on which they listen, and users copy that line.
+    // Treat a wildcard address as localhost, because users copy addresses such as 0.0.0.0:3000 from their
+    // server's startup message.
     if (to && is_wildcard(to->address.host)) to->address.host = "localhost";
     return to;
 }
@@ -97,7 +98,8 @@ bool reaches(const HostPort& to, const HostPort& listen) {
                                       (listen.host == "::" && is_loopback(to.host)));
 }
 
-// With a command, outrider probably runs on a hosting platform. Such a platform connects from outside, to the
+// Returns the listener's address. If Outrider also starts the service (`options.command`), it probably runs
+// on a hosting platform. Such a platform connects from outside, so the default is then all addresses, on the
 // port in the variable PORT.
 Result<HostPort> listen_address_for(const Shorthand& options, const std::string& directory,
                                     const EnvLookup& env) {
@@ -138,14 +140,15 @@ Result<StoreTable> store_for(const std::string& keys, const std::string& directo
     if (!expanded.errors.empty() || expanded.text.empty())
         return Error{"a ${NAME} is malformed, or its environment variable is not set"};
 
-    // libpq's keyword=value form may contain a password, so it must never become the name of a directory.
+    // This test also recognizes libpq's keyword=value form. That form may contain a password, so it must
+    // never be mistaken for the name of a directory.
     if (is_for_postgres(expanded.text)) {
         if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url) return url.error();
         return StoreTable{"kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n"};
     }
 
-    // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never
-    // becomes a directory.
+    // Treat any text with a colon before its first slash as a URL (RFC 3986 section 4.2), so that a mistyped
+    // URL is an error instead of a directory name.
     if (expanded.text.find(':') < expanded.text.find('/')) {
         if (!iequals(std::string_view(expanded.text).substr(0, 5), "redis")) {
             return Error{"expected a directory, or a postgres://, redis:// or rediss:// URL"};

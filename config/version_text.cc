@@ -103,8 +103,8 @@ void insert_placeholders(Value& value, std::string_view key) {
     value.string = escape_environment(text);
 }
 
-// Returns the routes and clusters of a document. An invalid value keeps its default, because reporting such
-// mistakes is left to the sidecars.
+// Returns the routes and clusters of a document. Errors are ignored, and an invalid value keeps its default.
+// The sidecars report such mistakes when they validate the config version.
 Settings routing_settings(Value document, std::string_view service) {
     insert_placeholders(document, "");
     Diagnostics ignored("");

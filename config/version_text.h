@@ -49,7 +49,7 @@ struct LostSafetyCheck {
     std::string text;          // "route 'pay' loses its callers"
 };
 
-// Returns the guardrails (safety_checks.h) that are lost if the text `after` replaces `before`. Each text is
+// Returns the safety checks (safety_checks.h) that fail if the text `after` replaces `before`. Each text is
 // a whole file or a stored version. A text that is empty or not TOML has no routes.
 //
 // A route without a namespace is assumed to have the namespace `service`. Whether that is true depends on the

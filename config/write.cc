@@ -86,7 +86,7 @@ class TomlWriter final : public FieldPrinter {
     std::string sections_;  // each after an empty line
 };
 
-// Collects the value of each key and table that is declared with `restart`.
+// Collects the value of each setting and table that needs a restart to change (Notes::restart).
 class RestartValues final : public FieldPrinter {
   public:
     using Values = std::map<std::string, std::string>;

@@ -45,9 +45,10 @@ void check_balance(TableReader& table, const ClusterSettings& settings) {
     }
 }
 
-// For a frozen endpoint, the first check times out 500 ms after check number `unhealthy_after` begins, and
-// all of them then fail together. A slow endpoint can therefore use the whole time that it takes to detect a
-// frozen one.
+// Gives a slow endpoint as much time as possible, without much delay in detecting a frozen one. Checks
+// overlap, and when one times out, the later ones fail with it (proxy/health/health_checker.h). With this
+// timeout, unless the 5 s cap applies, the first check times out 500 ms after check number `unhealthy_after`
+// has begun.
 Duration default_check_timeout(const HealthSettings& settings) {
     return std::min<Duration>(500ms + (settings.unhealthy_after - 1) * settings.interval, 5s);
 }
@@ -84,8 +85,9 @@ void apply_limit_rules(TableReader& table, LimitSettings& settings) {
     }
 }
 
-// Reads [cluster.channel], which 0.9 had instead of [cluster.pipelining]. It cannot be an alias, because its
-// presence alone left pipelining off, and some servers mix up pipelined responses.
+// Reads [cluster.channel], the predecessor of [cluster.pipelining] in 0.9. The old table also needed mode =
+// "pipelined", whereas the new one turns pipelining on by being present. A plain alias would therefore turn
+// pipelining on by surprise, which is unsafe with servers that mix up pipelined responses.
 void read_deprecated_channel(TableReader& cluster, ClusterSettings& settings) {
     std::optional<TableReader> table = cluster.table("channel");
     if (!table) return;

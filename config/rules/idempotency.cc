@@ -105,9 +105,9 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& settings) {
     if (!table.has("max_request")) settings.max_request = Bytes{16 * kMiB};
 }
 
-// Content-based deduplication treats equal requests within one scope as duplicates, so the scope must tell
-// people apart. A certificate or an unfamiliar header causes only a warning, because only the operator knows
-// whether it identifies one person.
+// Content-based deduplication treats identical requests within one scope as duplicates, so the scope must
+// tell users apart. A scope that relies on a client certificate or an unfamiliar header gets only a warning,
+// because only the operator knows whether that value identifies a single user.
 void check_scope_identifies_end_user(TableReader& table, const std::vector<Selector>& scope) {
     const auto may_be_personal = [](const Selector& entry) {
         return can_name_end_user(entry) && !names_group(entry);
@@ -162,8 +162,8 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
             "SESSION_COOKIE is a placeholder; replace it with the name of your service's session cookie");
 
     if (!table.has("ttl")) settings.ttl = 10s;
-    // A browser does not retry after a 409, so a duplicate waits for the longest time that
-    // this setting allows.
+    // A duplicate that waits longer than wait_timeout gets 409, which a browser does not retry. Default to
+    // the largest allowed value.
     if (!table.has("wait_timeout")) settings.wait_timeout = 5min;
 }
 
@@ -279,8 +279,9 @@ void apply_rules(TableReader& table, StoreSettings& settings) {
     if (settings.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
     if (settings.kind == StoreKind::kRedis && table.has_valid("url")) check_redis_connection(table, settings);
     if (settings.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");
-    // A serverless database takes seconds to wake up. With several hosts, a longer timeout would delay a
-    // failover, because libpq waits that long for each dead host.
+    // Raise the default timeout, because a serverless database takes seconds to wake up. Do this only for a
+    // single host. With several hosts, libpq would wait that long for each dead one, which would delay a
+    // failover.
     if (settings.kind == StoreKind::kPostgres && settings.postgres_url.has_one_host &&
         !table.has("connect_timeout"))
         settings.connect_timeout = 5s;

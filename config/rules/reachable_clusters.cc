@@ -22,7 +22,7 @@ std::vector<ReachableCluster> reachable_clusters(const Settings& settings) {
         const auto shadows_route = [&](const MatchSettings* one) { return shadows(*one, route.match, work); };
         if (work <= kShadowWorkMax && std::ranges::any_of(earlier, shadows_route)) continue;
         earlier.push_back(&route.match);
-        // The list also has the clusters of [route.ranges], each with weight 1.
+        // route.clusters also lists the clusters of [route.ranges], each with weight 1.
         for (const WeightedCluster& choice : route.clusters) {
             const auto found = clusters.find(choice.name);
             if (choice.weight != 0 && found != clusters.end()) out.push_back({&route, found->second});

@@ -46,8 +46,8 @@ void apply_match_rules(TableReader& match, MatchSettings& settings) {
     read_match_headers(match, settings);
 }
 
-// Checks the `clusters` setting. If the file mistakenly has `cluster` too, that entry comes first in the
-// vector.
+// Checks the `clusters` setting. If the route mistakenly sets `cluster` too, the vector begins with that
+// extra entry, which `first` skips.
 void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& clusters) {
     const std::span<TableReader> tables = route.children("clusters");
     const auto first = clusters.end() - static_cast<std::ptrdiff_t>(tables.size());
@@ -143,8 +143,8 @@ void read_header_rules(TableReader* table, HeaderRules& out) {
     read_header_lines(*table, "add", /*allow_arrays=*/true, out.add);
 }
 
-// Reports a segment such as {id} in a path that Outrider sends. `table` is null if the route does not have
-// that table.
+// Rejects a placeholder such as {id} in a path that Outrider sends. `table` is the subtable that holds `key`,
+// or null if the route has no such subtable.
 void refuse_placeholders(TableReader* table, std::string_view key, std::string_view path) {
     if (table == nullptr || count_ids(path) == 0) return;
     table->error(key,

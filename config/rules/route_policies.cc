@@ -113,8 +113,8 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
 }  // namespace
 
 void apply_policy_rules(TableReader& route, RouteSettings& settings) {
-    // The default timeout stops once the request is sent upstream. So only a timeout that the file sets can
-    // conflict with per_try_timeout.
+    // Only an explicit timeout can conflict with per_try_timeout, because the default timeout stops applying
+    // once the request is sent upstream.
     const Duration timeout = settings.timeout.value_or(Duration(0));
     if (TableReader* table = route.child("retry")) apply_retry_rules(*table, timeout, *settings.retry);
     if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *settings.rate_limit);

@@ -34,7 +34,8 @@ MatchSettings path_within(const MatchSettings& match, const MatchSettings& other
     return out;
 }
 
-// Returns a match with the path condition for the paths that both match, if there are any.
+// Returns a match whose path condition selects the paths that both `a` and `b` match, or nullopt if they have
+// no path in common.
 std::optional<MatchSettings> path_overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
     if (path_covers(a, b)) return b;
     if (path_covers(b, a)) return a;

@@ -91,7 +91,8 @@ class Checks {
                          const std::vector<std::string>& known) {
         if (name.empty() || std::binary_search(known.begin(), known.end(), name)) return;
 
-        // Comparing each of many wrong names with 10,000 others would block the main loop.
+        // Limit the number of suggestions. Each one searches up to 10,000 known names, so many wrong names
+        // would block the main loop.
         const bool suggest = suggested_ < kSuggestedMax;
         if (suggest) ++suggested_;
         const std::string suggestion = suggest ? did_you_mean(name, known) : "";
@@ -168,7 +169,8 @@ class Checks {
             all.emplace_back(indexed("listener", i) + ".listen", settings_.listeners[i].listen);
         }
 
-        // The error points at the later key in the file. A default (admin.listen) has no position.
+        // Report each conflict at the setting that comes later in the file. admin.listen may be a default, in
+        // which case it has no position in the file.
         for (std::size_t i = 0; i < all.size(); ++i) {
             for (std::size_t k = 0; k < i; ++k) {
                 if (!collide(all[i].second, all[k].second)) continue;
@@ -264,7 +266,8 @@ class Checks {
                           : "such paths are rejected with 400 (see normalize_path on the listener)"));
     }
 
-    // A limit that is divided among the workers gives each worker at least 1.
+    // A cluster's max_connections is divided among the workers, but each worker gets at least one connection.
+    // Warns if the total can therefore exceed the limit.
     void warn_about_limits_below_workers() {
         const unsigned workers = settings_.runtime.workers;
         const auto check = [&](const std::string& key, std::uint32_t limit) {
@@ -279,8 +282,8 @@ class Checks {
         }
     }
 
-    // limits.hold lets a request wait for an endpoint, and ends with 503. If the route's timeout is shorter,
-    // the request gets 504 before then.
+    // A request that waits for an endpoint gets 503 after limits.hold. Warns if the route's timeout is
+    // shorter than limits.hold, in which case the request gets 504 first.
     void warn_about_long_holds() {
         for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
             const ClusterSettings& cluster = settings_.clusters[i];
@@ -314,7 +317,8 @@ class Checks {
         }
     }
 
-    // Each route is compared with all earlier ones. This is the only quadratic check, so its work is bounded.
+    // Compares each route with all earlier routes of its listener. That takes quadratic time, so the check
+    // gives up after kShadowWorkMax comparisons.
     void warn_about_shadowed_routes() {
         std::size_t work = 0;
         std::unordered_map<std::string, std::vector<std::size_t>> by_listener;

@@ -83,9 +83,9 @@ bool is_ipv6_host(const std::string& ip) {
     return ip.find(':') != std::string::npos;
 }
 
-// Returns why other members cannot forward to the guarded listener. Returns "" if they can, or if only DNS
-// can tell. A listener on [::] is accepted with an IPv4 address, because an inherited socket may
-// serve both families.
+// Returns why other members cannot forward requests to the guarded listener. Returns "" if they can, or if
+// the answer depends on a DNS lookup. A member with an IPv4 address may listen on [::], because an inherited
+// socket on [::] may accept IPv4 too.
 std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& group,
                             const ListenerSettings& listener) {
     const std::string& host = listener.listen.host;
@@ -162,7 +162,7 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
                           "position is specific to one leader");
 }
 
-// Maps the name of a cluster to the names of the groups that guard it and have a cold standby.
+// Maps each cluster's name to the groups with standby = "cold" that guard a route to that cluster.
 using ColdGroups = std::map<std::string_view, std::set<std::string_view>>;
 
 ColdGroups cold_groups_by_cluster(const Settings& settings) {
@@ -177,8 +177,8 @@ ColdGroups cold_groups_by_cluster(const Settings& settings) {
     return out;
 }
 
-// Returns the name of a group with a cold standby that guards one of the clusters of `route` but is not the
-// route's own guard. Returns "" if there is none.
+// Returns the name of a cold-standby group that `route` bypasses, or "". A route bypasses a group if it uses
+// one of the group's clusters without naming the group in its leader_guard.
 std::string_view other_cold_group(const ColdGroups& cold_groups, const RouteSettings& route) {
     for (const WeightedCluster& choice : route.clusters) {
         const auto found = cold_groups.find(choice.name);

@@ -24,7 +24,8 @@ bool is_unicast_address(const std::string& host) {
            !IN6_IS_ADDR_MULTICAST(&v6) && !IN6_IS_ADDR_LINKLOCAL(&v6);
 }
 
-// The registry and gossip announce [node] address for a socket that listens on all addresses.
+// Checks that other sidecars can reach [node] address. The registry and gossip announce that address in place
+// of a wildcard address such as 0.0.0.0.
 void check_advertised_address(const Settings& settings, Diagnostics& diagnostics) {
     const bool registers = settings.control && !settings.node.service.empty();
     const ListenerSettings* const listener = advertised_listener(settings);
@@ -53,8 +54,8 @@ void check_advertised_address(const Settings& settings, Diagnostics& diagnostics
 
     const std::string why =
         "other sidecars that use " + to_string(*remote) + " cannot reach this sidecar at " + address + advice;
-    // A peer's DNS name may resolve to this machine, and "${POD_IP:-127.0.0.1}" must pass `validate` outside
-    // a pod. So an explicit address with a named peer gets only a warning.
+    // Only warn if the file sets the loopback address explicitly and the peer is a DNS name. The name may
+    // resolve to this machine. Also, "${POD_IP:-127.0.0.1}" must pass `validate` outside a pod.
     if (diagnostics.located(key) && !is_ip_literal(remote->host)) {
         diagnostics.warning(key, why);
     } else {

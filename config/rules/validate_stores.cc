@@ -17,7 +17,8 @@ namespace {
 
 // A store must be large enough for several responses.
 constexpr std::uint64_t kResponsesMin = 4;
-// A log store can stay within max_disk only if a response fits into one of its files.
+// A log store can stay within max_disk only if each response fits into one of its files. Therefore
+// max_response may be at most 1/64 of max_disk.
 constexpr std::uint64_t kLoggedResponsesMin = 64;
 // A log record is below 16 MiB (base/wal/format.h). 1 MiB is left for the response's headers.
 constexpr Bytes kLoggedResponseMax{15 << 20};
@@ -90,7 +91,8 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
 }
 
 // Requires explicit namespaces where several services may use one store. In a shared namespace, an
-// idempotency key that one service has seen would keep a request from reaching the other service.
+// idempotency key that one service has seen would keep a request with the same key from reaching another
+// service.
 void check_namespaces(const Settings& settings, const StoreSettings& store, Diagnostics& diagnostics) {
     std::vector<std::size_t> users;
     bool several_services = false;
@@ -137,8 +139,8 @@ class RouteWarnings {
         diagnostics_.warning(path_ + "." + key, reason);
     }
 
-    // Returns whether the file sets this setting explicitly. A default gets no warning, because it means "as
-    // much as the route allows".
+    // Returns whether the file sets this setting explicitly. A default that exceeds another limit gets no
+    // warning, because the user did not ask for that value.
     bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
 
     void check_timeouts(const IdempotencySettings& keys) {
@@ -186,7 +188,8 @@ class RouteWarnings {
                 "does not apply to requests with an idempotency key, which are sent individually to their "
                 "own path. They are batched only on a safe or atomic route without upstream_deduplicates");
         }
-        // Together, these two settings describe a service with a unique index.
+        // on_unknown = "reexecute" and upstream_deduplicates belong together: they describe a service that
+        // rejects duplicates itself, for example with a unique index. Warn if only one of them is set.
         const bool reexecutes = keys.on_unknown == OnUnknown::kReexecute;
         if (reexecutes && !route_.upstream_deduplicates) {
             warning("idempotency.on_unknown",

@@ -1,4 +1,4 @@
-// Checks [tls] together with its users and the routes' callers.
+// Checks [tls] together with the settings that depend on certificates, such as a route's `callers`.
 #include <algorithm>
 
 #include "base/bytes.h"
@@ -45,8 +45,8 @@ constexpr auto names_caller_field = [](const auto& entry) {
     return equal_to_cgi(entry.name, "Outrider-Caller");
 };
 
-// Returns whether the route's decisions depend on the Outrider-Caller header. These settings read the headers
-// as the client sent them, so the client could forge that header.
+// Returns whether the route matches, limits, shards or scopes requests by the Outrider-Caller header. Those
+// settings see the headers as the client sent them, so a client could forge the value.
 bool trusts_caller_field(const RouteSettings& route) {
     return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_caller_field) ||
            (route.rate_limit && route.rate_limit->key && names_caller_field(*route.rate_limit->key)) ||

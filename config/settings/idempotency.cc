@@ -23,9 +23,9 @@ constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemory},
 
 constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
-// A `url` that is not for PostgreSQL is parsed as a Redis URL, although the user may not have meant Redis.
-// These two functions report that mistake, and a `kind` that contradicts the URL. They never quote the URL,
-// which can contain a password.
+// These two functions parse a store's `url`, and improve the error for a URL of the wrong type. Either `kind`
+// contradicts the URL, or the URL has an unknown scheme and was assumed to be for Redis. The errors never
+// quote the URL, which can contain a password.
 Result<RedisUrl> parse_redis_store_url(std::string_view text) {
     Result<RedisUrl> url = parse_redis_url(text);
     if (url || text.find("redis") < text.find(':')) return url;

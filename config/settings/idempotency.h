@@ -77,7 +77,7 @@ struct IdempotencySettings {
     bool webhook() const { return mode == KeyMode::kWebhook; }
     bool content() const { return mode == KeyMode::kContent; }
 
-    // Returns how long a key that a client has sent is remembered. With mode = "content", `window` is short,
+    // Returns how long a key that a client has sent is remembered. With mode = "content", `ttl` is short,
     // because it is meant for requests without a key.
     Duration key_ttl() const { return content() ? std::max(ttl, kKeyTtl) : ttl; }
 

@@ -3,7 +3,7 @@
 namespace outrider::config {
 
 void describe(FieldVisitor& v, ListenerSettings& s) {
-    // No client could meet a shorter timeout, so a smaller value is a typo in the unit.
+    // No client could meet a timeout below 10 ms, so such a value must be a typo in the unit.
     constexpr Range<Duration> kClientTimeout{10ms, 24h};
     v.field("name", s.name, parse_name,
             {.required = "name = \"inbound\"",

@@ -99,7 +99,7 @@ std::string url_hint(std::string_view url, Port port) {
 
     std::string hint = "; write " + in_quotes(address) + ", without " + in_quotes(url.substr(0, start)) +
                        " and without a path";
-    // A user who only dropped the scheme would send credentials in plain text.
+    // Mention TLS too. A user who merely removed "https://" would send credentials in plain text.
     if (port == Port::kRequired && asks_for_tls(url))
         hint += "; an address alone means plain text, so a cluster or listener also needs tls = \"public\"";
     return hint;

@@ -9,7 +9,8 @@
 namespace outrider::config {
 namespace {
 
-// Returns whether `wanted` accepts one of the words between the hyphens of `name`, a result of cgi_name().
+// Splits `name` at its hyphens, and returns whether `wanted` accepts any of the words. `name` must already be
+// normalized by cgi_name().
 template <typename Wanted>
 bool any_word(std::string_view name, Wanted wanted) {
     for (std::size_t begin = 0; begin <= name.size();) {
@@ -56,8 +57,8 @@ bool names_account(std::string_view header) {
         "account",     "merchant", "customer", "organization", "partner",   "principal", "company",
         "workspace",   "project",  "seller",   "userinfo",     "client-id", "clientid",  "client-dn",
         "client-s-dn", "-org",     "-team",    "-store",       "-shop"};
-    // Shopify's webhooks name their sender in X-Shopify-Shop-Domain, and identify the delivery in other
-    // headers.
+    // All X-Shopify-* headers would match "-shop", but most describe the delivery. Only a header with the
+    // whole word, such as X-Shopify-Shop-Domain, names the account.
     if (name.starts_with("-x-shopify-")) return has_part("-shop-");
     return std::ranges::any_of(kAccountParts, has_part);
 }

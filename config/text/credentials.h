@@ -19,7 +19,7 @@ bool carries_credentials(std::string_view name);
 bool identifies_caller(std::string_view name);
 
 // Returns true for the headers that say on whose behalf a request is made, such as X-Merchant-Id or
-// Stripe-Account. Many people may share such a value. X-Merchant-Request-Id does not match, because a retry
+// Stripe-Account. Many users may share such a value. X-Merchant-Request-Id does not match, because a retry
 // may change that header.
 bool names_account(std::string_view name);
 
@@ -27,15 +27,15 @@ bool names_account(std::string_view name);
 // nonces.
 bool varies_per_request(std::string_view name);
 
-// Returns whether `entry`, an element of the setting idempotency.scope, could identify one person. An address
-// or a User-Agent cannot, because many people share one. Neither can "credentials", which includes cookies
+// Returns whether `entry`, an element of the setting idempotency.scope, could identify one user. An address
+// or a User-Agent cannot, because many users share one. Neither can "credentials", which includes cookies
 // such as consent=yes.
 bool can_name_end_user(const Selector& entry);
 
 // Returns whether the entry's name suggests a value that a group shares, such as X-Tenant or X-Org-Id.
 bool names_group(const Selector& entry);
 
-// Returns whether the entry's name suggests a value of one person, such as Authorization or X-User.
+// Returns whether the entry's name suggests a value of one user, such as Authorization or X-User.
 bool is_personal(const Selector& entry);
 
 }  // namespace outrider::config

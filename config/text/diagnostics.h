@@ -43,7 +43,7 @@ struct Diagnostic {
     // True if the error is that this version of outrider does not know the key.
     bool unknown_key = false;
 
-    // Names the guardrail (config/safety_checks.h) whose loss this error reports. Empty for other
+    // Names the safety check (config/safety_checks.h) whose failure this error reports. Empty for other
     // diagnostics.
     std::string safety_check{};
 };
@@ -63,7 +63,7 @@ class Diagnostics {
     // Reports the error "unknown key", followed by `hint`.
     void unknown_key(Position at, std::string_view key, const std::string& hint);
 
-    // Adds an error at position_of(key), which the operator can override with `--allow GUARDRAIL`.
+    // Adds an error at position_of(key), which the operator can override with `--allow CHECK`.
     void lost_safety_check(std::string_view key, std::string_view reason, std::string_view safety_check);
 
     bool has_errors() const { return errors_ > 0; }

@@ -197,7 +197,8 @@ std::size_t end_of_string(std::string_view text, std::size_t at) {
 
 namespace {
 
-// The library reports a missing closing quote as a control character (the newline) inside a string.
+// Returns advice to append to a syntax error from toml++, or "". For example, the library reports a missing
+// closing quote as a control character (the newline) inside a string.
 std::string hint_for(std::string_view description) {
     const bool line_end = description.find("control characters") != std::string_view::npos;
     if (line_end) return " (is a closing quote missing on this line?)";

@@ -6,7 +6,8 @@
 namespace outrider::config {
 namespace {
 
-// Returns advice for a user who wrote an address or a path where a route names another table, or "".
+// A route refers to its store, cluster and listener by name. Returns advice if the user wrote an address or a
+// path instead of a name, and otherwise "".
 std::string reference_hint(std::string_view key, std::string_view text) {
     if (text.find_first_of(":/") == std::string_view::npos) return "";
     if (key == "store") return "; put the URL or path in a [store.NAME] table, and write that NAME here";
@@ -51,7 +52,7 @@ void FieldReader::field(Key key, Bytes& value, Range<Bytes> range, const Notes& 
     read(key, notes, [&] { return reader_.size(key, value, range); });
 }
 
-// Only the presence of the key is checked, because a rule reads the entries.
+// Checks only that the key is present. The code in config/rules/ reads the map's entries.
 void FieldReader::map(Key key, const Entries&, MapKind, const Notes& notes) {
     read(key, notes, [] { return true; });
 }
@@ -60,7 +61,8 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
                                                   const Notes& notes) {
     std::optional<std::size_t> index;
     read(key, notes, [&] {
-        // If a rule refuses some of the words, `values` lists the others.
+        // Report a value of the wrong type with `notes.values` if that is set. Unlike `words`, it omits the
+        // words that a validation rule would reject.
         if (!notes.values.empty() && !reader_.holds(key, Value::Kind::kString)) {
             std::string ignored;
             return reader_.text(key, ignored, notes.values);
@@ -74,7 +76,7 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
 void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes& notes) {
     read(key, notes, [&] {
         std::string text;
-        // A description with a Markdown link is readable only in the reference.
+        // Leave the description out of error messages if it has a Markdown link, which is meant for the docs.
         const bool has_link = notes.values.find("](") != std::string_view::npos;
         if (!reader_.text(key, text, has_link ? "" : notes.values)) return false;
         const Result<void> parsed = parse(text);

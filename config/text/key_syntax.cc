@@ -114,7 +114,7 @@ Result<std::string> parse_key_prefix(std::string_view text) {
     return std::string(text);
 }
 
-// The health check encodes the name's length as a varint of one byte.
+// The limit is 127 bytes, because the gRPC health check encodes the name's length as a one-byte varint.
 Result<std::string> parse_grpc_service(std::string_view text) {
     if (text.size() > kGrpcServiceMax) return Error{"is longer than 127 bytes"};
     return std::string(text);

@@ -39,8 +39,9 @@ std::string to_string(const PostgresUrl& url, Secrets secrets) {
 
 namespace {
 
-// libpq ends the password at the first '@' or '/'. The rest of a password with such a character would become
-// the host, the port or the database, and those appear in the log.
+// Detects a password with an unencoded '@' or '/'. libpq would end the password at that character, and take
+// the rest for the host, the port or the database. Those values are logged, so part of the password would
+// leak.
 bool has_unencoded_password(std::string_view url) {
     const std::size_t end = url.find_first_of("@/", url.find("://") + 3);
     if (end == std::string_view::npos) return false;
@@ -60,7 +61,7 @@ std::string quote_conninfo(std::string_view value) {
     return out + "'";
 }
 
-// Replaces an error message of libpq, which may quote the password.
+// Returns a safe replacement for libpq's error message. The original may quote the password.
 Error conninfo_error(std::string_view message) {
     if (message.starts_with("invalid connection option")) {
         return Error{
@@ -92,8 +93,9 @@ bool libpq_accepts(std::string_view parameter) {
     return options != nullptr;
 }
 
-// Returns the error for a parameter that libpq refuses; `number` counts from 1. The error gives only that
-// number if the name could be the rest of a password with an unencoded '?' or '&'.
+// Returns the error for a URL parameter that libpq rejects. `number` is its position, counted from 1. If a
+// password has an unencoded '?' or '&', its remainder looks like a parameter. When that may be the case, the
+// error gives the position instead of the name.
 Error parameter_error(std::string_view query, std::string_view name, unsigned number) {
     const auto has = [&](std::string_view part) { return query.find(part) != std::string_view::npos; };
     const bool is_word = !name.empty() && name.size() <= 40 &&
@@ -120,7 +122,7 @@ Result<std::string> url_for_libpq(std::string_view url) {
         return Error{"in a user, password or database, write '@' as %40 and '/' as %2F"};
 
     url.remove_prefix(url.find("://") + 3);
-    // libpq allows a '?' in the password.
+    // Search for the query only after the password, because libpq allows a '?' in a password.
     const std::size_t host = url.find('@') < url.find('/') ? url.find('@') : 0;
     const std::size_t mark = url.find('?', host);
     std::string out = "postgres://" + std::string(url.substr(0, mark));

@@ -13,7 +13,8 @@
 namespace outrider::config {
 namespace {
 
-// Each hint searches all topics, so a file with many unknown settings could otherwise block the main loop.
+// Limits how many unknown settings get a hint. Each hint searches all of setting_topics_table.cc, so a file
+// with many unknown settings could otherwise block the main loop.
 constexpr std::size_t kHintsMax = 50;
 
 // Returns advice for a user who wrote a bare integer where a unit is needed, and otherwise "".
@@ -45,8 +46,8 @@ std::vector<std::string> settings_under(const std::string& header, const KeyInde
     return settings;
 }
 
-// Returns the name that a setting had in 0.9, or "". The table matters, because users choose the keys of some
-// tables, such as the names of headers.
+// Returns the name that a setting had in 0.9, or "". The key alone is not enough, because in some tables the
+// keys are chosen by the user: a header named "ttl" has no old name.
 std::string_view deprecated_name_of(std::string_view table_path, std::string_view key) {
     return key == "ttl" && table_path.ends_with(".idempotency") ? "window" : "";
 }
@@ -244,7 +245,8 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
                                                    const std::vector<std::string>& words) {
     const Member* member = find(key);
     if (member == nullptr) return std::nullopt;
-    // Quotes alone would not help, and an example would favor one of the words.
+    // List all the words. The usual hints do not fit: adding quotes would not make the value valid, and an
+    // example would favor one word.
     if (member->value.kind != Value::Kind::kString) {
         error(key, "expected one of \"" + joined(words, "\", \"") + "\", found " +
                        std::string(kind_name(member->value.kind)));
@@ -255,7 +257,8 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
     if (!expand(member->value, path_of(key), raw)) return std::nullopt;
     for (const DeprecatedValue& value : kDeprecatedValues) {
         if (key != value.key || raw != value.old_word) continue;
-        // If the value comes from a variable, Variables::conceal() hides everything in single quotes.
+        // Put the replacement in double quotes. If the old value came from a variable, Variables::conceal()
+        // hides everything in single quotes.
         warning(key, deprecation_warning(raw, '"' + std::string(value.word) + '"'));
         raw = value.word;
     }
@@ -264,7 +267,8 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
     if (it != words.end()) return static_cast<std::size_t>(it - words.begin());
 
     std::string hint = did_you_mean(raw, words);
-    // mode = "exactly_once" asks for a feature that another setting turns on.
+    // An invalid mode, such as "exactly_once", may name a feature that another setting turns on. If so, point
+    // to that setting.
     if (hint.empty() && key == "mode" && context_.all_keys != nullptr && !context_.diagnostics.full()) {
         if (const Topic* const topic = topic_named(table_name(path_), raw)) hint = "; " + advice_of(*topic);
     }
@@ -286,7 +290,7 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
 
     const std::vector<Value>& elements = member->value.elements;
     if (elements.size() < count.min) {
-        // Omitting the setting is no safe advice: `callers = []` would then allow every caller.
+        // Do not suggest removing the setting. For example, removing `callers = []` would allow every caller.
         error(key, "is empty; add at least one element");
         return false;
     }
@@ -450,8 +454,8 @@ void TableReader::finish() {
         if (asked_[i]) continue;
 
         ++unknown;
-        // Further diagnostics would be dropped. One beyond the limit is needed to trigger the overflow
-        // notice.
+        // Stop once further diagnostics would be dropped. Report one more than the limit, so that the user
+        // gets the "too many problems" notice.
         if (unknown > kDiagnosticsMax + 1) return;
 
         const Member& member = table_->members[i];

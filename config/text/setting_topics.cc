@@ -15,8 +15,8 @@ bool is_for_table(const Topic& topic, std::string_view table) {
     return false;
 }
 
-// Returns the topic with the best word for which `matches` is true. A topic of this particular table is
-// better than a general one, and after that, a longer word is better.
+// Returns the best topic that has a word for which `matches` is true, or null. A topic that is specific to
+// `table` beats a general one. Otherwise, the longer word wins.
 template <typename Matches>
 const Topic* best_topic(std::string_view table, Matches matches) {
     const Topic* best = nullptr;

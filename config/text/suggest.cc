@@ -32,7 +32,8 @@ bool begins_with(std::string_view candidate, std::string_view wanted) {
                                                            [](char a, char b) { return a == folded(b); });
 }
 
-// Returns the words of a name in lower case and in the singular, each between underscores: "_max_retry_".
+// Splits a name into lowercase, singular words, each between underscores. For example, "maxRetries" becomes
+// "_max_retry_".
 std::string words_of(std::string_view name) {
     const auto is_upper = [](char c) { return c != ascii_lower(c); };
     std::string separated;
@@ -57,8 +58,8 @@ std::string words_of(std::string_view name) {
     return out;
 }
 
-// Maps a setting or a value of other proxies to Outrider's. Names that need more than one word of advice are
-// in setting_topics_table.cc.
+// Maps a setting or a value of other proxies to its name in Outrider. Cases that need more advice than a name
+// are in setting_topics_table.cc.
 struct Synonym {
     std::string_view theirs;
     std::string_view ours;
@@ -97,7 +98,7 @@ constexpr Synonym kSynonyms[] = {{"retries", "attempts"},
                                  {"algorithm", "balance"},
                                  {"request_timeout", "timeout"}};
 
-// The same for the values of settings that take one word of a closed set.
+// These synonyms are for values, in settings that take one of a fixed set of words.
 constexpr Synonym kValueSynonyms[] = {{"at_most_once", "reject"},
                                       {"at_least_once", "reexecute"},
                                       {"fail_open", "forward"},

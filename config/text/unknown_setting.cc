@@ -47,7 +47,8 @@ std::string settings_list(std::string_view path, const std::vector<std::string>&
            joined(all, ", ");
 }
 
-// Returns a hint for a name that is neither a synonym nor the word of a topic, or "".
+// Returns a last-resort hint, or "". The caller has found no similar setting, synonym or topic
+// (setting_topics.h) for `key` as a whole.
 std::string guess(std::string_view path, std::string_view key, const std::vector<std::string>& known,
                   const KeyIndex* index) {
     if (std::string elsewhere = belongs_in(key, path, index); !elsewhere.empty()) return elsewhere;
@@ -58,7 +59,9 @@ std::string guess(std::string_view path, std::string_view key, const std::vector
     const Topic* const topic = index == nullptr ? nullptr : topic_within(table, key);
     if (topic == nullptr) return suggestion;
 
-    // In a health check, `check_interval` means `interval`. The user has already found the general topic.
+    // For example, `check_interval` in [cluster.health] contains the setting `interval`, and also the word of
+    // the general topic about health checks. Suggest only the setting, because the user is already in the
+    // right table.
     const bool is_nested = table.find('.') != std::string::npos;
     if (is_nested && !shorter.empty() && topic->tables.empty()) return suggestion;
     return suggestion + "; " + advice_of(*topic);

@@ -9,10 +9,12 @@
 namespace outrider::config {
 namespace {
 
-// A shorter value is concealed only between quotes, because it would also match ordinary words and numbers.
+// A value below this length is concealed only between quotes, because it would also match ordinary words and
+// numbers.
 constexpr std::size_t kBareValueMin = 4;
 
-// A longer value is unlikely to match by accident, so it is concealed even in the middle of a word.
+// A value above this length is unlikely to match by accident, so it is concealed even in the middle of a
+// word.
 constexpr std::size_t kWordBytesMax = 11;
 
 bool is_word_byte(std::string_view text, std::size_t at) {
@@ -54,8 +56,8 @@ bool occurs_inside_word(std::string_view text, std::string_view value) {
     return false;
 }
 
-// Replaces each quotation of more than one byte by '...'. `text` may have apostrophes, but not
-// inside a quotation.
+// Replaces each single-quoted string of more than one byte with '...'. An apostrophe, as in "node's", does
+// not open a quotation, but it would close one.
 std::string without_quotations(std::string_view text) {
     std::string out;
     for (std::size_t at = 0; at < text.size(); ++at) {
@@ -134,7 +136,8 @@ void Variables::conceal(Diagnostic& diagnostic) const {
 
     const std::string written = in_quotes(found->second.written);
     const std::string& text = found->second.text;
-    // An apostrophe in the value would hide where a quotation ends.
+    // If the value has an apostrophe, there is no telling where its quotation ends, so replace the whole
+    // message.
     if (text.find('\'') != std::string::npos) {
         reason = written + " is invalid after its variables are expanded; check the environment";
         return;

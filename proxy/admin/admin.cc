@@ -25,8 +25,9 @@ constexpr std::uint64_t kBodyMax = 64 * 1024;
 // Space reserved for a reply's header names and constant headers, in bytes.
 constexpr std::size_t kFixedAdminFieldBytes = 256;
 
-// The responses that a port's clients have not read may take this much memory. However large the page is, a
-// few scrapers must be able to read it at the same time.
+// A port starts closing slow readers when their unread responses exceed kUnreadBytesMax, and there are at
+// least kSlowReadersMin of them. The second condition lets a few scrapers read at the same time, however
+// large the metrics page is.
 constexpr std::size_t kUnreadBytesMax = 16 << 20;
 constexpr std::size_t kSlowReadersMin = 4;
 
@@ -44,8 +45,9 @@ class Admin::Port final : public http2::Server {
           pages_(pages) {}
     ~Port() override { kill(); }
 
-    // Closes the connection that has left its response unread for the longest time, if such responses take
-    // too much memory. Returns false if `client` may not get a page of metrics now. It never closes `client`.
+    // If unread responses take too much memory, closes the oldest connection that has one. Returns false if
+    // no room could be made, in which case `client` must not get a page of metrics. Never closes `client`
+    // itself.
     bool make_room_for_metrics(const uv::TcpStream& client);
 
   private:
@@ -112,8 +114,9 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     bool from_operator() const {
         if (has_field("Origin") || has_field("Via")) return false;
         const std::string_view ip = client_.peer_ip();
-        // A URL cannot name a Unix socket, and the socket file's permissions have already authorized this
-        // client.
+        // Trust a client on a Unix socket. The socket file's permissions have authorized it. An attacker also
+        // cannot trick a browser or the service into connecting here, because a URL cannot name a Unix
+        // socket.
         if (ip == "unix:") return true;
         const http::RequestHead& head = client_.request();
         const auto forwards = [&](const http::FieldRef& field) {
@@ -183,8 +186,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
                                body.size(), field_bytes, write_fields);
         client_.write_body({&body, 1}, /*stable=*/is_metrics);
 
-        // Only a write shows that the client does not read. Without it, one connection's pipelined scrapes
-        // would all get their pages.
+        // Write the page now, so that make_room_for_metrics() sees whether this client has stopped reading.
+        // Otherwise, a client could pipeline many scrapes on one connection, and get a page queued for each.
         if (sends_page) admin_.server_.loop().flush();
         client_.finish();
     }
@@ -218,8 +221,9 @@ bool Admin::Port::make_room_for_metrics(const uv::TcpStream& client) {
     // Closing the client's own connection would end the stream on which the caller is about to respond.
     if (&oldest->transport() == &client) return false;
 
-    // A closed connection frees its output only at the end of the turn. Closing another one for each scrape
-    // would therefore let one turn queue a page for every connection.
+    // The oldest connection is already closing, but frees its output only at the end of this loop iteration.
+    // Reject the scrape until then. If each scrape closed one more connection instead, a single iteration
+    // could queue a page for every connection.
     if (oldest->transport().closing()) return false;
     oldest->kill(http::AbortReason::kShutdown);
     return true;
@@ -250,8 +254,8 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
         if (auto ok = open(*settings.status_listen, Pages::kStatus); !ok) return ok;
     }
 
-    // A failure is only a warning, because [admin] may already listen on this port, and then
-    // serves the probes.
+    // A failure to open the probe port is only a warning. [admin] may already listen on the same port, in
+    // which case that listener serves the probes.
     if (const std::uint16_t port = server_.pod().probe_port; port != 0) {
         if (auto ok = open({"::", port}, Pages::kProbes); !ok)
             log_warning("OUTRIDER_PROBE_PORT: {}; the pod's probes need this port", ok.error());

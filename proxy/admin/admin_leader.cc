@@ -101,13 +101,15 @@ AdminReply Admin::leader(const AdminRequest& request) {
     if (!group) return admin_problem(404, group.error().message);
 
     Json out = group_json(*group);
-    // A handover may end the lease at any moment, so a job is told only the time that was granted.
+    // Report only the time that jobs have reserved with ?for. A job cannot rely on the rest of the lease,
+    // because a handover may end it at any moment.
     out["lease_left_seconds"] = seconds_of(group->granted);
     if (!http::query_value(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
 
     if (!request.from_operator) return admin_problem(403, kOperatorsOnly);
     const Result<Duration> time = parse_duration(query_parameter(request.query, "for"));
-    // The lease is renewed when a third of it has passed, so half of it is always left.
+    // Allow at most half the lease. The leader renews the lease after a third of it has passed, so at least
+    // half remains while renewals succeed.
     const Duration time_max = group->lease / 2;
     if (!time || *time <= Duration(0) || *time > time_max)
         return admin_problem(

@@ -1,4 +1,4 @@
-// /members shows the members of gossip, and the endpoints that operators have marked.
+// /members shows the gossip members, and the endpoints that operators have marked as `avoid` or `allow`.
 #include <algorithm>
 #include <functional>
 #include <optional>
@@ -75,7 +75,7 @@ Json clusters_avoiding(const Snapshot& snapshot, const std::string& endpoint) {
     return out;
 }
 
-// Without `avoid_for`, the mark allows the endpoint.
+// Tells all members to avoid the request's endpoint for `avoid_for`, or to allow it again if that is nullopt.
 AdminReply set_mark(Gossip* gossip, const Snapshot& snapshot, const AdminRequest& request,
                     std::optional<Duration> avoid_for) {
     if (gossip == nullptr) return admin_problem(409, "this sidecar has no [gossip] section");

@@ -376,7 +376,7 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
 
 void Admin::overview(const AdminRequest& request, const Done& done) {
     const bool page = request.path == "/" && wants_html(request);
-    // The HTML page fetches the chart data for the last hour separately, so it is left out here.
+    // The HTML page fetches the last hour's chart data separately, so set `after` beyond all data points.
     std::int64_t after = page ? std::numeric_limits<std::int64_t>::max() : 0;
     const std::string text = query_parameter(request.query, "after");
     std::from_chars(text.data(), text.data() + text.size(), after);
@@ -428,7 +428,8 @@ void Admin::reload(const AdminRequest& request, const Done& done) {
                                                      "the configuration was rejected, and the previous one "
                                                      "remains in use; see `messages` for the reasons",
                                                      members);
-        // A worker handles its messages in order, so its report proves that it uses the new configuration.
+        // Respond only after every worker has switched to the new configuration. A worker handles its
+        // messages in order, so it sends its report only after the switch.
         server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
     });
 }

@@ -16,9 +16,9 @@ enum RouteOption : unsigned {
     kHtml = 1,    // browsers get tables
     kStatus = 2,  // also on status_listen
 
-    // The arguments of this GET are validated as strictly as those of a POST. With a mistyped ?for, a job
-    // would take the 200 as a guarantee that leadership will last. With a mistyped ?state, a script would
-    // resolve all keys.
+    // Rejects unknown query parameters on this GET, as on every POST, because ignoring a typo would be
+    // dangerous. With a mistyped ?for, a job would take the 200 as a guarantee that leadership will last.
+    // With a mistyped ?state, a script would list all keys, and might resolve them all.
     kStrict = 4,
 };
 }  // namespace

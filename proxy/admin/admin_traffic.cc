@@ -1,5 +1,5 @@
-// Shows the requests in flight and the per-path statistics. Clients control these strings, so they are kept
-// out of the metrics and off the status port.
+// Shows the requests in flight and the per-path statistics. Clients choose the paths and request IDs in this
+// data, so it is kept out of the metrics and off the status port.
 #include "proxy/admin/admin_reply.h"
 #include "proxy/server/server.h"
 #include "proxy/telemetry/traffic_report.h"

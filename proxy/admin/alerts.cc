@@ -18,7 +18,8 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::size_t kDetailsMax = 10;
-// Any client can send a request without a usable idempotency key, so an alert requires at least this many.
+// Any client can send a request without a usable idempotency key, so an alert requires at least this many
+// such requests.
 constexpr std::uint64_t kUnusableRequestsMin = 3;
 
 std::string pause_detail(PauseState state) {
@@ -197,8 +198,9 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
              .what = "Route " + name + ": every request so far was forwarded without protection",
              .action = "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
     }
-    // With `require`, Outrider rejects these deliveries before the service can verify their signature. Their
-    // number is therefore the only evidence that they come from the real sender.
+    // With `require`, Outrider rejects a webhook delivery without a usable key before the service can verify
+    // its signature. Such a delivery could be from anyone, so alert only after several, and only if no
+    // delivery has had a usable key.
     if (route.settings->idempotency->webhook() &&
         total(kMissing) + total(kMalformed) >= kUnusableRequestsMin &&
         total(kFirst) + total(kReplayed) == 0) {
@@ -276,8 +278,8 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                                version + " overrides them",
                        .action = std::string(rollout::kOverriddenAdvice)});
     }
-    // A canary skips this alert. A config version that adds a guardrail would raise the alert only on the
-    // canaries, and would therefore always fail its canary phase.
+    // A canary skips this alert. Otherwise, a config version that adds a protection would raise a new alert
+    // on the canaries, and that alert would fail the canary phase.
     if (const std::string how = rollout::describe(rollouts.participant().local_config());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back({.id = {"local_config_protections_differ"},
@@ -376,8 +378,8 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
 }
 
 void collect_alerts(const std::vector<Alert>& alerts, Samples& samples) {
-    // Two alerts can have the same ID, but a scrape must not contain a series twice, so only the worst is
-    // reported.
+    // Several alerts can have the same ID, but a scrape must not contain a series twice. Report only the most
+    // harmful alert for each ID.
     std::map<std::string, const Alert*> worst_by_id;
     for (const Alert& alert : alerts) {
         const Alert*& worst = worst_by_id[alert.id.text];

@@ -37,14 +37,15 @@ void ControlPlaneProbe::refresh(std::function<void()> then) {
 void ControlPlaneProbe::on_status(std::size_t endpoint,
                                   const client::Reply<client::v3::StatusResponse>& reply) {
     const std::string& address = client_.options().endpoints[endpoint];
-    // The sidecar's own client would notice a foreign node only at its next failover.
+    // Tell the sidecar's own client this node's cluster ID. If the node belongs to another control plane,
+    // that client would otherwise notice only at its next failover.
     if (reply.ok()) sidecar_client_.accept_cluster(endpoint, reply.body.header().cluster_id());
 
-    // A node that refuses this call is alive.
+    // Only kUnavailable means that the node is down. A node that rejects the call has still responded.
     if (reply.outcome == client::Outcome::kUnavailable) new_findings_.insert(address + " is not responding");
     if (reply.ok() && reply.body.leader() == 0) new_findings_.insert(address + " sees no leader");
-    // One endpoint may be a DNS name for all nodes, so each node also reports the voters that
-    // it cannot reach.
+    // One endpoint may be a DNS name for all nodes, in which case the probe reaches only one of them. To
+    // cover the others, each node reports the voters that it cannot reach.
     for (const std::string& voter : reply.body.outridersilentvoters()) {
         if (new_findings_.size() < kFindingsMax)
             new_findings_.insert("a node has no connection to the voter " +

@@ -18,7 +18,7 @@ namespace outrider::proxy {
 
 class ControlPlaneProbe {
   public:
-    // `quorum` is the sidecar's own client, and must outlive the probe.
+    // `control` is the sidecar's own client, and must outlive the probe.
     explicit ControlPlaneProbe(client::Client& control)
         : sidecar_client_(control), client_(control.loop(), control.options()) {}
 

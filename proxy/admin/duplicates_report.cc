@@ -1,11 +1,10 @@
 // Builds the overview's section on duplicate requests; proxy/telemetry/duplicates.h defines the terms. It
 // shows the totals and the paths with the most unblocked duplicates. For each path, it suggests a TOML
-// snippet
-// (`lines`) that would block them.
+// snippet (`lines`) that would block those duplicates.
 //
 // The snippet is a copy of the path's route, with a match for that one path and with [route.idempotency]. It
-// hides the same secrets as /config. It never guesses what identifies a person, because a wrong guess could
-// merge the requests of two people. No snippet is shown if it could block an intended request.
+// hides the same secrets as /config. It never guesses what identifies a user, because a wrong guess could
+// merge the requests of two users. No snippet is shown if it could block an intended request.
 #include <algorithm>
 #include <cstdint>
 #include <string>
@@ -34,8 +33,9 @@ namespace {
 
 constexpr std::size_t kDuplicatePathsMax = 10;
 
-// A browser abandons the first request of a double click, so Outrider never sees its response. The sentence
-// therefore avoids claiming that one of the requests failed.
+// Summarizes a path's duplicates in one sentence. If the two requests did not both succeed, the sentence says
+// that both "reached the service", not that one failed. The first may have succeeded unseen: a browser
+// abandons the first request of a double click, so Outrider never sees its response.
 std::string duplicates_sentence(const PathDuplicates& row) {
     if (row.under_new_key == row.copies())
         return fmt::format("{} {}: {} of {} requests had the same content under a new key", row.method,
@@ -116,9 +116,9 @@ std::string unused_name(std::string name, const std::vector<Named>& taken) {
     return name;
 }
 
-// Returns a match.path for the folded path, in which IDs are replaced by a placeholder, or an empty string if
-// the route would not match it. Literal segments of the route's own path are restored, because folding
-// mistakes a word such as "v10" for an ID.
+// Turns a folded path, such as /orders/{id}/pay (folded_path.h), into a match.path. Returns an empty string
+// if `match` would not match the result. Where folding has replaced a segment of the route's own path,
+// restores that segment, because folding mistakes a word such as "v10" for an ID.
 std::string whole_path(const config::MatchSettings& match, std::string_view folded) {
     if (std::ssize(folded) > kFoldedBytesMax) return {};
     std::string_view own = match.path.empty() ? match.path_prefix : match.path;
@@ -180,7 +180,8 @@ bool content_mode_helps(const config::RouteSettings& route, const PathDuplicates
 std::string use_content_mode(config::RouteSettings& route) {
     config::IdempotencySettings& keys = *route.idempotency;
     keys.mode = config::KeyMode::kContent;
-    // write_route() omits this default value, so the short default window of mode = "content" will apply.
+    // Reset `ttl` to the general default, so that write_route() omits it. The snippet then gets the short
+    // default TTL of mode = "content".
     keys.ttl = config::kKeyTtl;
     std::string advice =
         fmt::format(" Do this only if two identical POST requests to {} always mean a single operation.",
@@ -208,8 +209,7 @@ struct Remedy {
     std::string lines{};  // empty if no setting helps
 };
 
-// Returns the advice for a path whose duplicates a new route could not block, or an empty string if there is
-// none.
+// Returns advice for a path whose duplicates no snippet can block, or an empty string if there is no advice.
 std::string advice_without_lines(const config::RouteSettings& route, const PathDuplicates& row) {
     if (row.under_new_key > row.duplicates)
         return "If these are retries, the client must reuse the same idempotency key. No setting can block "

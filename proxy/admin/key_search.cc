@@ -15,8 +15,7 @@ using idempotency::KeyView;
 constexpr std::size_t kMatchesMax = 100;
 
 struct RunningSearch {
-    // The pointer is weak, because a store that is being destroyed may still fail this
-    // search's outstanding call.
+    // The pointer is weak, because the store may call back with an error while it is being destroyed.
     std::weak_ptr<idempotency::Store> store;
     KeySearch search;
     std::function<void(Result<KeyPage>)> done;

@@ -14,7 +14,8 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-// Route names are unique only within a listener.
+// Returns a route's name in the admin UI. Route names are unique only within a listener, so with several
+// listeners, the listener's name is prepended.
 std::string page_name(const Snapshot& snapshot, const OutcomeTable::Key& route) {
     return snapshot.listeners.size() == 1 ? route.second : route.first + "/" + route.second;
 }
@@ -42,8 +43,8 @@ TrafficCounts counts_of(const ListenerEntry& listener) {
     TrafficCounts sum{listener.unrouted_outcomes->read()};
     for (const auto& worker : listener.handshakes) {
         sum.handshakes += worker[static_cast<std::size_t>(kNone)]->value();
-        // A load balancer's TCP check closes the connection or leaves it idle, so those cases do not count as
-        // failures.
+        // Do not count a connection that closed or stayed idle during the handshake as a failure, because a
+        // load balancer's TCP health check does exactly that.
         for (const auto kind : {kCertificate, kAlert, kProtocol, kOverflow, kPlainText, kNoIdentity})
             sum.handshakes_failed += worker[static_cast<std::size_t>(kind)]->value();
     }
@@ -256,7 +257,8 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
     // A request can arrive before the timer has taken the first sample.
     if (hours_.empty()) sample_routes(server_.loop().now());
     const auto respond = [this, points, done] {
-        // Each worker handles these two requests in order, so traffic_ is renewed before the JSON is built.
+        // Each worker responds to the next two calls in order, so traffic_ is updated before the JSON is
+        // built.
         server_.collect_traffic([this](TrafficReport traffic) { traffic_ = std::move(traffic); });
         server_.collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });

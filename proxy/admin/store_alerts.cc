@@ -97,7 +97,8 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
                        .action = "A later retry gets 409 instead of the stored response. " + advice,
                        .details = store.largest_paths});
     }
-    // A short burst of writes to a nearly empty store should not raise an alert.
+    // Ignore the forecast until the store is this full, so that a short burst of writes to a nearly empty
+    // store raises no alert.
     constexpr std::uint64_t kForecastFromPercent = 5;
     const auto& shortage = status.shortage;
     if (shortage && 100 * shortage->used_bytes >= kForecastFromPercent * shortage->limit_bytes) {

@@ -18,10 +18,10 @@ namespace outrider::proxy {
 
 struct StoreMonitor::Polled {
     static constexpr std::size_t kReportedMax = 10;
-    // The number of keys with an unknown outcome stays the same if one key is resolved while another is
-    // added, so the keys are listed again periodically. A listing is costly: it reads 4,096 sets of a Redis
-    // Cluster. Therefore the delay grows with the number of keys, and with the time since that number
-    // changed.
+    // The keys with an unknown outcome are listed whenever their count changes. They are also listed
+    // periodically, because the count stays the same if one key is resolved while another is added. A listing
+    // is costly: in a Redis Cluster, it reads 4,096 sets. The delay between listings therefore grows with the
+    // count, and with the time since the count last changed.
     static constexpr Duration kListDelayPerKey = std::chrono::milliseconds(300);
     static constexpr std::uint64_t kListDelayKeysMax = 100;
     static constexpr Duration kListDelayMax = kListDelayPerKey * kListDelayKeysMax;

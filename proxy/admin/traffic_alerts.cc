@@ -18,8 +18,8 @@ constexpr std::uint64_t kRetriedPercent = 5;
 constexpr std::uint64_t kRefusalsMin = 3;
 // A small number of retries and client disconnects is normal.
 constexpr std::uint64_t kSymptomsMin = 10;
-// A search box abandons many of its requests, but a service that hangs causes nearly all of them to be
-// abandoned.
+// The alert about abandoned requests is severe from this share on. The threshold is high because clients such
+// as a search box abandon many requests normally, whereas a hung service makes them abandon nearly all.
 constexpr std::uint64_t kHungPercent = 90;
 // A wait of this length makes the alert about overdue requests severe, because even a long poll normally gets
 // its first response sooner.
@@ -63,8 +63,8 @@ std::string action_for(const Ending& ending) {
                                  : fmt::format("{} See {}.", hint.advice, hint.settings);
 }
 
-// A stored error is replayed until its key expires, even after the service has recovered. Only an operator
-// can end that, so this advice is included even if replays are not the most common cause.
+// Returns advice for the most common cause, and also for replayed errors if there are any. A stored error is
+// replayed until its key expires, even after the service has recovered, unless an operator releases the key.
 std::string action_for(const Causes& causes) {
     const auto replay = std::ranges::find_if(causes, [](const auto& cause) { return cause.first.replayed; });
     if (replay == causes.end()) return action_for(causes.empty() ? Ending{} : causes.front().first);
@@ -229,7 +229,8 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
                                       seconds_of(path.minute.longest_wait)));
     }
 
-    // A service with little traffic never reaches kSymptomsMin requests, even while it hangs.
+    // A service with little traffic may never have kSymptomsMin overdue requests, even while it hangs.
+    // Therefore also alert if a client gave up and no request succeeded.
     const bool serves_nobody = all.gave_up != 0 && !any_succeeded;
     if (all.overdue < kSymptomsMin && !serves_nobody) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";

@@ -23,8 +23,9 @@ constexpr Duration kNeighbourTimeout = 300ms;
 constexpr Duration kNeighbourDelay = 80ms;
 constexpr Duration kTextFetchTimeout = 700ms;
 constexpr Duration kVersionCallTimeout = 2s;
-// All members want a new config version at the same time. In each round, about this many members give up and
-// read it from the control plane. The others ask another member.
+// All members need a new config version at the same time, and at first none has its text. A member that asks
+// another in vain gives up with a probability of kFirstReaders / (other members), and reads the text from the
+// control plane. About this many members do so in each round. The rest ask a member again.
 constexpr std::size_t kFirstReaders = 32;
 constexpr const char* kNoMemberResponds =
     "no member of gossip.join has responded, will keep trying; check the addresses and gossip.keys, and that "
@@ -178,8 +179,8 @@ void Gossip::on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Pac
         port_.drop("malformed");
         return;
     }
-    // A packet that is not addressed to this process may be a replay attack, so it is accepted only if it is
-    // a ping.
+    // A packet that does not name this process as its receiver may be a replay from before the process
+    // started. Accept such a packet only if it is a ping.
     if (!packet.named && message->kind != swim::Message::Kind::kPing) {
         port_.drop("other_receiver");
         return;
@@ -260,7 +261,8 @@ void Gossip::carry_out() {
     for (const swim::Effects::Note& note : effects.notes)
         on_note(note);
     if (!effects.health_results.empty()) health_.on_prober_results(effects.health_results);
-    // The timer publishes the changes of a whole loop iteration together.
+    // If there are notes, make the timer fire right away. It publishes all changes of this loop iteration
+    // together.
     const Instant wake = effects.notes.empty() ? swim_->wake_at() : loop_.now();
     if (wake < deadline()) loop_.schedule(*this, std::max(Duration(0), wake - loop_.now()));
 }
@@ -321,8 +323,9 @@ void Gossip::on_note(const swim::Effects::Note& note) {
     note_endpoint(member);
 }
 
-// Queues a member's change for publish(). A cluster may keep using a dead member's endpoint, but not after a
-// member of another service has taken that address.
+// Queues a member's change for publish(). A cluster may keep using an endpoint that merely disappears from
+// the list, as a dead member's does. To rule that out, list the endpoint as not ready if the member was not
+// ready, or if a living member, possibly of another service, has taken its address.
 void Gossip::note_endpoint(const swim::Member& member) {
     if (member.state == swim::State::kAlive) {
         for (const std::string& service : wanted_)
@@ -336,8 +339,8 @@ void Gossip::note_endpoint(const swim::Member& member) {
     }
 }
 
-// A seed name that does not exist means that there are no members to join, so it is not in `unresolved_`. The
-// first pod behind a headless Service therefore does not count as isolated.
+// A name in gossip.join that does not exist in DNS counts as resolved: it means that there are no members to
+// join yet. The first pod behind a headless Service is therefore not isolated.
 bool Gossip::isolated() const {
     return swim_->isolated() || (swim_->self().joined == 0 && !unresolved_.empty());
 }
@@ -368,8 +371,8 @@ bool Gossip::mark(const std::string& endpoint, std::optional<Duration> avoid_for
 }
 
 std::uint64_t Gossip::subject(const std::string& check, const EndpointAddress& endpoint) const {
-    // On another machine, 127.0.0.1:8080 is a different process, so the hash of a local endpoint includes
-    // this node's address.
+    // Members share health results under this hash. 127.0.0.1:8080 is a different process on each machine, so
+    // the hash of a local endpoint also includes this node's address.
     const bool local = endpoint.address.is_unix() || config::is_loopback(endpoint.address.ip());
     Sha256 hash;
     hash.add(check + " " + endpoint.id + " " +
@@ -397,7 +400,8 @@ void Gossip::fetch_text_until(Instant until, const std::string& sha256, std::fun
     const auto again = [=, this] {
         loop_.after(kNeighbourDelay, retries_.wrap([=, this] { fetch_text_until(until, sha256, done); }));
     };
-    // A starting sidecar usually hears from the control plane a moment before it has joined gossip.
+    // A starting sidecar usually learns of the config version a moment before it has joined gossip. Wait for
+    // the join, so that there are members to ask.
     if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourTimeout < until) {
         again();
         return;

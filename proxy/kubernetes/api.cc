@@ -22,8 +22,8 @@ constexpr std::chrono::seconds kWatchPeriod{180};
 // The server sends a bookmark once a minute, so a longer silence means a dead connection or a stuck server.
 constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 
-// While a call has no response, another attempt starts after each eighth of its timeout. If one of three API
-// servers is dead, only one call in 729 sends all of its attempts to that server.
+// While a call has no response, another attempt starts after each eighth of its timeout, up to six in total.
+// If one of three API servers is dead, only one call in 729 (3^6) sends every attempt to the dead server.
 constexpr int kSilencesPerTimeout = 8;
 constexpr std::size_t kCallAttemptsMax = 6;
 constexpr Duration kCallSilenceMin = std::chrono::milliseconds(200);
@@ -122,7 +122,8 @@ void Api::Call::attempt() {
     request.timeout = deadline_ - loop_.now();
     if (*request.timeout <= Duration(0)) return;
 
-    // Once a server responds, do not send the request again, especially if the server is overloaded.
+    // Start no further attempts once a server responds with a status below 500. That includes 429, because
+    // more attempts would add to the server's overload.
     const auto on_head = [this](const http::ResponseHead& head) {
         if (head.status < 500) loop_.cancel(attempt_timer_);
         return http::FetchStep::kContinue;
@@ -133,8 +134,8 @@ void Api::Call::attempt() {
 }
 
 void Api::Call::on_attempt_done(http::FetchResult& result) {
-    // A 409 may have been caused by another attempt of this same call, whose successful response has not
-    // arrived yet.
+    // After an inconclusive result, wait for the attempts that are still in flight. A 409 is inconclusive
+    // too: another attempt of this same call may have succeeded and caused the conflict.
     const bool inconclusive =
         result.failure || result.head.status == 409 || result.head.status == 429 || result.head.status >= 500;
     if (inconclusive && std::ranges::any_of(attempts_, &http::Fetch::in_flight)) return;

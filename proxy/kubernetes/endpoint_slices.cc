@@ -31,8 +31,9 @@ bool slice_condition(const nlohmann::json& endpoint, const char* name, bool if_a
 EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
     Slice slice;
     slice.ipv6 = slice_text(json::at(object, "addressType")) == "IPv6";
-    // Only a headless Service can have no ports. Any other Service has ports even if this slice lists none,
-    // because a slice omits the ports that its pods do not have.
+    // Record whether the Service has ports. An empty list does not settle that, because a slice omits the
+    // ports that its pods do not have. But only a headless Service can be without ports, so assume that any
+    // other Service has some if Kubernetes manages its slices.
     const nlohmann::json& labels = json::at(object, "metadata", "labels");
     slice.has_ports = !labels.contains("service.kubernetes.io/headless") &&
                       slice_text(json::at(labels, "endpointslice.kubernetes.io/managed-by")) ==
@@ -134,8 +135,8 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
         return {last_port_->name, {}};
     const bool numbered = target_.port_name.empty();
     if (numbered && !has_ports) return {};
-    // A slice omits a port that its pods do not have, so another port of the Service may seem to be the only
-    // one.
+    // A slice omits a port that its pods do not have. If the wanted port disappears that way, another port of
+    // the Service may seem to be the only one. `other_ports_` prevents a switch to such a port.
     const auto is_only = [&](const Port& port) {
         return ports.begin()->name == ports.rbegin()->name && !other_ports_.contains(port.name);
     };

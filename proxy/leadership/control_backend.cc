@@ -27,10 +27,12 @@ using Json = nlohmann::ordered_json;
 using Kind = leadership::Request::Kind;
 namespace v3 = client::v3;
 
-// Outrider's control plane extends a shorter lease to this time. So does etcd with its default timeouts.
+// Outrider's control plane grants a lease for at least this long, even if less is requested. So does etcd
+// with its default timeouts.
 constexpr Duration kControlLeaseMin = 2s;
 
-// The takeover delay of a partition until the placement is known.
+// A member must not campaign for a partition until it knows which member should lead it (partitions.h). Until
+// then, this is its takeover delay.
 constexpr Duration kNever = 24h * 365;
 
 // A partition polls its keys only once in this many lease periods, because a group has many partitions, and
@@ -195,8 +197,8 @@ class ControlBackend final : public ElectionBackend {
     void send(const leadership::Request& request) {
         switch (request.kind) {
             case Kind::kRead:
-                // A read without a lease begins a campaign. Above the limit the read fails, and the election
-                // retries after its backoff.
+                // A read without a lease begins a campaign. If too many campaign requests are in flight,
+                // report the read as failed, so that the election retries after its backoff.
                 if (request.lease == 0 && *campaigns_ >= (preferred_ ? kCampaignsMax : 1)) {
                     election_.on_failed(request.round, uv::read_boot_clock());
                     return;
@@ -304,15 +306,17 @@ class ControlBackend final : public ElectionBackend {
                       });
     }
 
-    // A record's proof shows that its writer knows the group's secret. A record without a valid proof counts
-    // as a leader with no name, address or lease. It blocks the election, but gets no requests.
+    // Reads the `leader` key into `out`. The record's "proof" shows that its writer knows the group's secret.
+    // A record without a valid proof counts as a leader with no name, address or lease. Such a leader blocks
+    // the election, but gets no requests.
     void read_leader(const v3::KeyValue& record, leadership::Keys& out) {
         out.leader.emplace();
         if (!leadership::is_proven(secrets_, record.key(), record.lease(), record.value())) return;
 
         const leadership::Leader leader = leader_from(record.value());
-        // Ignore a replayed record. Any client can grant an expired lease again and rewrite its record, but a
-        // real member would have written a higher token.
+        // Treat a replayed record like one without a proof. Any client can recreate an expired lease and
+        // write the old record again, and its proof is still valid. A real member would have written a higher
+        // token.
         if (leader.token <= proven_token_ && record.mod_revision() > proven_revision_) return;
         if (leader.token > proven_token_) {
             proven_token_ = leader.token;

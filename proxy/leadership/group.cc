@@ -154,8 +154,8 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
 void Leadership::Group::report_health(Instant now) {
     const bool program_fit = !standby_ || standby_->program().may_lead();
     const bool fit = healthy_ && program_fit;
-    // A program that has failed its health checks is stopped either way, but it may finish its requests
-    // first.
+    // If a cold standby's program cannot lead, the handover is urgent. The exception is a program in
+    // Phase::kFailed. It is stopped too, but may finish its requests first.
     const bool may_finish =
         program_fit || standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
     Handover kind = may_finish ? Handover::kUnhealthy : Handover::kUrgent;
@@ -190,8 +190,8 @@ leadership::MemberStatus Leadership::Group::own_status() const {
 }
 
 void Leadership::Group::read_statuses(Instant now) {
-    // A mismatch is only reported, in the log and as an alert. A hot standby may still lead, because its
-    // program may already be running, and a cold standby must not start a second one.
+    // If the members disagree on `standby`, only report it, in the log and as an alert. A hot member may
+    // still lead, because its program may already be running, and a cold member must not start a second copy.
     const std::string mismatch =
         leadership::standby_mismatch(self_, standby_.has_value(), backend_->statuses());
     if (mismatch != standby_mismatch_ && !mismatch.empty())
@@ -206,7 +206,8 @@ void Leadership::Group::read_statuses(Instant now) {
 
 const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant now) {
     const std::optional<leadership::Leader> leader = candidacy().leader(now);
-    // A member that has just started will vote soon, unless its settings differ from the others'.
+    // A member that has just started does not vote yet. It still counts as a candidate, because it will vote
+    // soon, unless its settings differ from the other members' settings.
     const bool joins = backend_->waits_for().empty() || backend_->problem().empty();
     const bool withdrawn = transfers_.failed() && !transfers_.may_campaign();
     const bool refusable = candidacy().handover() == Handover::kPlanned && candidacy().wants_to_lead();
@@ -345,7 +346,8 @@ void Leadership::Group::refuse_transfer(const std::string& reason, Instant now) 
 void Leadership::Group::step_down_for(const std::string& successor) {
     const Instant now = uv::read_boot_clock();
     const bool began = candidacy().transfer(now, Handover::kUrgent);
-    // A partition has no statuses, and the placement chooses its successor.
+    // A partition's election has no member statuses through which to name a successor. The placement
+    // (partitions.h) chooses the successor instead.
     if (began && backend_->has_statuses())
         transfers_.name_successor(successor, candidacy().own_term(now)->token);
     advance();
@@ -367,14 +369,15 @@ void Leadership::Group::advance_handover(Instant now) {
 }
 
 leadership::RequestWait::WriteGrace Leadership::Group::write_grace() const {
-    // Writes get no extra time during a drain, which has a deadline, or on a cold standby, whose program must
-    // be stopped in order to recover. They get none without statuses either, because this member then cannot
-    // know whether another one may lead.
+    // Writes in flight get no extra time to finish in three cases:
+    // - during a drain, which has a deadline
+    // - on a cold standby, whose program must be stopped in order to recover
+    // - without member statuses, because this member then cannot know whether another member may lead
     if (owner_.draining_ || standby_ || !backend_->has_statuses()) return {};
     const bool other_may_lead =
         std::ranges::any_of(backend_->statuses(), [](const auto& other) { return other.second.may_lead; });
-    // A leader that has recovered can be elected again. It then counts as a possible successor, so that one
-    // hung request cannot block the group.
+    // If this leader has recovered, it can be elected again, so it counts as a possible successor too.
+    // Otherwise, one hung request could block the whole group.
     return {.check_interval = check_interval_, .nobody_may_lead = !other_may_lead && !wants_to_lead()};
 }
 

@@ -43,8 +43,8 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
 
         const bool routed =
             contains(snapshot.settings.routes, group.name, &config::RouteSettings::leader_guard);
-        // Report only after a health check has run. Otherwise, a cluster or endpoint that a reload has just
-        // added would stop a running program.
+        // Report the program's health only after a health check has run. Otherwise, a cluster or endpoint
+        // that a reload has just added would look unhealthy, and the running program would be stopped.
         if (cold && routed && checked) leadership.set_program_health(group.name, healthy, start_failure);
     }
 }

@@ -29,8 +29,8 @@ class LeaderPoll::Group final : private Timer {
         owner_.loop_.schedule(*this, Duration(0));
     }
 
-    // `listener` is the TLS mode of the guarded listener, and `member` is the mode for connections to other
-    // members. The other members' listeners have the same mode, or soon will.
+    // `listener` is the TLS mode of this sidecar's guarded listener. The leader's listener is assumed to have
+    // the same mode, or to get it soon. `member` is the mode in which to connect if that listener uses TLS.
     void use_tls(tls::Mode listener, tls::Mode member) {
         tls_ = {listener == tls::Mode::kOff ? listener : member, owner_.identity_};
         may_fall_back_ = listener == tls::Mode::kOptional;
@@ -138,7 +138,8 @@ void LeaderPoll::configure(
 }
 
 std::function<void(const std::string&)> LeaderPoll::on_check(const std::string& cluster) const {
-    // A leader's service must report at least the position that it had before the check was sent.
+    // Note each leader's position now, when the health check is sent. If the response reports a lower
+    // position than this floor, the service has lost writes.
     std::map<std::shared_ptr<LeaderState>, leadership::Position> floors;
     for (const auto& [name, group] : groups_) {
         if (const auto state = group->state_for(cluster))

@@ -63,7 +63,8 @@ void LeaderPublisher::log_change(const std::optional<leadership::Leader>& leader
 }
 
 void LeaderPublisher::on_time(bool handing_over, Instant now) {
-    // This sidecar may have forwarded waiting requests to itself, and those may still finish.
+    // Postpone the abort while this member hands over. Requests that had waited for a leader may have been
+    // forwarded to this sidecar itself, and they may still finish.
     if (handing_over) abort_forwarded_at_ = std::max(abort_forwarded_at_, now + kLastResponsesGrace);
     if (now < abort_forwarded_at_) return;
 

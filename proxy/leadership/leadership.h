@@ -99,7 +99,7 @@ class Leadership {
     ~Leadership();
 
     // Starts all elections. `listeners` maps each group with a route to the listener that serves its routes.
-    // `quorum` is the client of [control], which must live until close(), or null without that table.
+    // `control` is the control-plane client, and must live until close(). It is null without [control].
     //
     // Fails if the state directory is unusable, a token file is damaged, or a backend cannot be opened.
     Result<void> start(const config::Settings& settings,

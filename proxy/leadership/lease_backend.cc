@@ -37,7 +37,8 @@ leadership::LeaseElection::Settings lease_election_settings(const ElectionContex
     out.lease = context.group.lease;
     if (!context.group.secrets.empty()) return out;
 
-    // The group has no configured secret, so this member offers a random one for the Lease.
+    // The group has no configured secret, so the members share one through the Lease. Generate a random
+    // secret that this member can write there.
     for (const char byte : mesh::new_id() + mesh::new_id())
         out.new_secret += fmt::format("{:02x}", static_cast<unsigned char>(byte));
     return out;
@@ -87,7 +88,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         const bool writes = request->write.has_value();
         const bool creates = writes && request->write->uid.empty();
         if (writes) request->write->workload = workload_;
-        // A Role that is limited to one name cannot allow POST, so a PUT also creates the Lease.
+        // Create the Lease with PUT instead of POST. A Kubernetes Role that is limited to one resource name
+        // cannot allow POST.
         call_ = api_->call(leases_, writes ? "PUT" : "GET", "/" + group_,
                            writes ? encode_lease(*request->write, group_) : std::string(), request->timeout,
                            [this, writes, creates](kubernetes::Reply& reply) {
@@ -240,8 +242,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         if (election_.leader(now) && !election_.own_term(now)) write_failure_.clear();
     }
 
-    // Watches from `version`, even though it may be too old if the Lease has not changed for a while. Version
-    // 0 is never too old, but an API server on etcd 3.4 rejects it.
+    // Watches from `version`, although the server may reject it as too old if the Lease has not changed for a
+    // while. Watching from version 0 would avoid that, but an API server on etcd 3.4 rejects version 0.
     void watch(const std::string& version) {
         watched_version_ = version;
         watch_ =

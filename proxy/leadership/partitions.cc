@@ -146,7 +146,8 @@ void Partitions::place() {
     std::vector<std::uint32_t> placed;
     if (is_in_placement())
         placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
-    // A member that is left out of the placement, such as a failed one, campaigns after all others.
+    // A member that is left out of the placement, for example after /health/fail, waits twice as long, so
+    // that it campaigns after all others.
     const Duration delay = is_in_placement() || members.empty() ? settings_.lease : 2 * settings_.lease;
     for (std::size_t i = 0; i < candidates_.size(); ++i) {
         placed_here_[i] = !placed.empty() && members[placed[i]] == settings_.self;

@@ -49,7 +49,7 @@ class Partitions final {
     };
 
     // `candidates` has one entry for each partition, in order, and they must outlive this object. Calls in
-    // flight are not cancelled, so `quorum` must be destroyed after this object, before the loop runs again.
+    // flight are not cancelled, so `control` must be destroyed after this object, before the loop runs again.
     Partitions(client::Client& control, const StoreWatch& stores, Settings settings,
                std::vector<Candidate*> candidates);
 
@@ -60,8 +60,8 @@ class Partitions final {
     // is the last to campaign.
     void set_failed(bool failed);
 
-    // Publishes `reach` in this member's status. With `reach.aside`, no partition is placed on this member,
-    // and the caller hands over the partitions that it leads.
+    // Publishes `reach` in this member's status. With `reach.ineligible`, no partition is placed on this
+    // member, and the caller hands over the partitions that it leads.
     void set_reach(const leadership::ReachStatus& reach);
 
     // Returns the other members' statuses. The map is empty until this member has joined.

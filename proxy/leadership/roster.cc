@@ -83,7 +83,8 @@ std::string Roster::own_record() const {
                                   leadership::status_to_json(status_));
 }
 
-// The key disappears with its lease, so each new lease writes the key again.
+// Requests a new lease. The status key disappeared with any previous lease, so it is written again once the
+// new lease is held.
 void Roster::grant() {
     const auto held = [this] {
         dirty_ = true;

@@ -33,7 +33,7 @@ class Roster final {
     };
 
     // Registers this member and starts the watch. `on_update` gets each update of the group's keys, when
-    // statuses() already reflects that update. `quorum` must outlive this object.
+    // statuses() already reflects that update. `control` must outlive this object.
     Roster(client::Client& control, Settings settings, client::Watch::OnUpdate on_update);
 
     // Leaves this member's key to expire with its lease.

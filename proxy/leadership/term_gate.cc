@@ -48,9 +48,10 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
     candidacy.outdated(state_.known_token(), now);
 }
 
-// Tells waiting requests whether the handover is planned. It counts as planned unless it began as an urgent
-// one or follows a failed start. Without the second exception, a program that fails to start on every member
-// would keep those requests waiting.
+// Tells waiting requests whether a planned handover is in progress, in which case their wait does not count
+// against `hold`. A handover for bad health counts as planned too, but only if this term has admitted
+// requests. Otherwise, a program that fails to start on every member would cause one handover after another,
+// and keep the requests waiting.
 void TermGate::publish_handover(std::optional<leadership::Handover> handover, Duration time_max,
                                 Instant now) {
     if (!handover) planned_until_.reset();

@@ -29,8 +29,8 @@ leadership::Settings election_settings(const ElectionContext& context) {
     return out;
 }
 
-// Returns the message that tells a process with different settings that this group is already running, so
-// that the process does not start voting.
+// Returns the notice with which this member announces that the group is running. A process with a different
+// list of members does not start voting if it receives this notice.
 leadership::Message notice_of(const leadership::Settings& settings) {
     leadership::Message out;
     out.kind = leadership::Message::Kind::kRefuse;
@@ -159,8 +159,8 @@ class VoteBackend final : public ElectionBackend, private Timer {
 
         const std::optional<leadership::Message> message = leadership::decode(payload);
         if (!message || message->from != from || closed_) return;
-        // In the older protocol, a reply (identified by `asked`) has no wall time, so its sender's clock
-        // would appear to be at 1970.
+        // Reject a reply (`asked` is set) from a member with the older protocol. Such a reply has no wall
+        // time, so its sender's clock would appear to be at 1970.
         if (message->asked != 0 && message->wall == 0) {
             static LogThrottle throttle;
             if (throttle.allows(loop_.now()))
@@ -206,8 +206,9 @@ class VoteBackend final : public ElectionBackend, private Timer {
         }
     }
 
-    // Only one write runs at a time, and only the latest Accept waits for it. Otherwise, resent proposals
-    // would pile up writes on a slow disk.
+    // Makes the token of an Accept message durable, and then sends the message. Only one write runs at a
+    // time, and a newer Accept replaces one that is still waiting. Otherwise, resent proposals would pile up
+    // writes on a slow disk.
     void write_token(leadership::Effects::Outgoing accept) {
         const std::uint64_t token = *accept.durable;
         const bool write_in_flight = waiting_accept_.has_value();
@@ -238,7 +239,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     const std::string group_;
     const std::string self_;
     const std::string own_host_;  // the guarded listener's host
-    // A slower write of a token may prevent an election; election.h gives the bound.
+    // A token write that takes longer than this may prevent an election. election.h explains the bound.
     const Duration write_time_max_;
 
     TokenFiles& files_;

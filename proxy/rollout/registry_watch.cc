@@ -33,8 +33,8 @@ RegistryWatch::RegistryWatch(client::Client& control, const rollout::Keys& keys,
 void RegistryWatch::on_update(const client::WatchUpdate& update) {
     for (const client::v3::Event& event : update.events) {
         auto& known = registrations_[event.kv().key()];
-        // Discovery must see "not ready" before the key is deleted. Otherwise the replica counts as lost, and
-        // a cluster may keep using it.
+        // Publish a pending "not ready" before this event replaces or deletes the registration. Otherwise,
+        // Discovery would take a drained replica for a lost one, which a cluster may keep using.
         if (known && !known->ready && known.modified > published_) publish();
         if (event.type() != client::v3::Event::PUT) {
             registrations_.erase(event.kv().key());

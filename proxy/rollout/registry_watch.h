@@ -16,7 +16,7 @@ namespace outrider::proxy {
 // The inherited timer checks whether the watch works, after the start and after an error.
 class RegistryWatch final : private Timer {
   public:
-    // `quorum`, `discovery` and `files` outlive this object.
+    // `control`, `discovery` and `files` outlive this object.
     RegistryWatch(client::Client& control, const rollout::Keys& keys, Discovery& discovery,
                   VersionFiles& files);
 

@@ -18,10 +18,11 @@ constexpr Duration kDeregisterTimeout = 500ms;
 // There is no notification when the sidecar becomes ready or a name resolves, so both are polled.
 constexpr Duration kFastPoll = 50ms;
 constexpr Duration kSlowPoll = 1s;
-// This is long enough that, together with a lease renewal every 3.3 s, an idle sidecar calls the control
-// plane less than once every three seconds.
+// The watch is checked this often. Together with a lease renewal every 3.3 s, this keeps an idle sidecar
+// below one call to the control plane every three seconds.
 constexpr Duration kWatchCheck = 37s;
-// A timer may fire a little early, so this is less than kSlowPoll.
+// Health should be observed on every slow poll. This is less than kSlowPoll, because a timer may fire a
+// little early.
 constexpr Duration kHealthEvery = 900ms;
 // The first health report waits this long. Otherwise, the transient alerts of a normal start would stay in
 // the report for 5 s.
@@ -106,8 +107,8 @@ void Rollouts::on_timeout(Instant now) {
     if (on_closed_) deregister();
 }
 
-// A readiness change causes a write anyway, so health is observed immediately, to include the explanation in
-// that write.
+// Observes the sidecar's health periodically, and also as soon as readiness changes. Such a change is written
+// to the control plane anyway, and that write should include the reason.
 void Rollouts::observe_health(Instant now, bool ready) {
     if (health_ready_ == ready && now < health_due_) return;
     health_ready_ = ready;
@@ -128,8 +129,8 @@ void Rollouts::inspect_local_config() {
     participant_->on_digests(loop_.now(), hooks_.digests());
 }
 
-// The "seen" key is deleted when the drain begins, so that a sidecar that is killed during a long drain is
-// not shown as vanished.
+// Maintains the key that lets the fleet view notice a vanished sidecar (seen_key.h). The key is deleted as
+// soon as a drain begins, so that a sidecar that is killed during a long drain is not shown as vanished.
 void Rollouts::keep_seen(Instant now, const Participant::Condition& condition) {
     if (condition.draining || on_closed_) {
         seen_.release();
@@ -252,8 +253,8 @@ void Rollouts::log_changes(const std::string& address) {
 // ---- config versions ----
 
 void Rollouts::announce(Instant now) {
-    // Announce this sidecar as unregistered once half of its lease has passed, so that another sidecar starts
-    // reporting it before the registration expires.
+    // If half of the lease has passed without a renewal, tell gossip that this sidecar is unregistered.
+    // Another sidecar then starts reporting this one to the control plane before the registration expires.
     const bool registered =
         participant_->presence().registered() && lease_->expires() > now + rollout::kLease / 2;
     gossip_->announce({participant_->serving().id.number, registered, participant_->offer()},
@@ -302,8 +303,8 @@ void Rollouts::carry_out(const Participant::Check& check) {
     // A sidecar that has just started must record its alerts before a canary phase, or they would be
     // attributed to the new config version.
     if (check.canary_phase) health_due_ = {};
-    // Refresh the digests first, because the commit records the local config file that this sidecar reports
-    // with its vote.
+    // Refresh the digests of the local config file first. They are sent with this sidecar's vote, and the
+    // commit records them.
     if (check.proposed) participant_->on_digests(loop_.now(), hooks_.digests());
 
     Findings found = hooks_.check(check);

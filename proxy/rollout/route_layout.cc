@@ -79,9 +79,10 @@ class RedirectWalk {
         return prefix + (rest.starts_with('/') ? "" : "/") + rest;
     }
 
-    // Returns true if the redirect sends the client away from these routes. Behind a load balancer that
-    // terminates TLS, a redirect to https comes back to the same plain listener. Only a header condition, or
-    // a listener with TLS, shows that the next request will differ.
+    // Returns true if the redirect sends the client away from these routes, so that it cannot be part of a
+    // loop. A change of scheme alone does not prove that: behind a load balancer that terminates TLS, a
+    // redirect to https comes back to the same plain listener. It counts only if the route matches on a
+    // header, or if the listeners' TLS settings show that the next request arrives elsewhere.
     bool leaves(const config::RouteSettings& route) const {
         const config::RedirectSettings& to = *route.redirect;
         if (!to.host.empty() && (to.host != host_name(to) || !hosts_.contains(to.host))) return true;
@@ -106,8 +107,8 @@ class RedirectWalk {
         return first;
     }
 
-    // A key is the text before the first placeholder of a route's path. Routes with equal keys
-    // are in file order.
+    // Indexes the routes by the part of their path before the first placeholder. Routes with the same key are
+    // in file order.
     std::multimap<std::string_view, const config::RouteSettings*> by_path_;
     std::set<std::string_view> hosts_;
     // Names the listeners that have TLS.

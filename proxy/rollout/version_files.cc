@@ -15,7 +15,9 @@ namespace {
 constexpr const char* kTextFile = "version.";
 constexpr const char* kEndpointsFile = "endpoints.";
 
-// Any client of the control plane may have written the hash, so only hexadecimal digits reach the disk.
+// Returns the line that records a config version. The hash is untrusted, because any client of the control
+// plane may have written it, and read_saved() uses it in a file name. Store "-" instead of a hash that is not
+// all hex digits, so that it cannot name another file or add a line.
 std::string version_line(std::string_view role, const rollout::VersionId& id) {
     if (id.number == 0) return "";
     const bool hex =
@@ -94,8 +96,8 @@ Result<void> VersionFiles::write(const std::string& name, const std::string& tex
     return {};
 }
 
-// Each step runs even if an earlier one failed. On a full disk, removing the old config version keeps a
-// restart from serving it.
+// Runs every step even if an earlier one failed, and returns the first error. On a full disk, the writes
+// fail, but the old config version's text can still be removed, which keeps a restart from serving it.
 Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
     Result<void> result;
     const auto put = [&](const std::string& name, const std::string& text) {

@@ -118,7 +118,8 @@ void ApplicationWatch::probe_protocols() {
             continue;
         const config::HostPort& endpoint = cluster.endpoints.front();
         const std::string id = config::to_string(endpoint);
-        // An endpoint keeps its earlier probe. For a new endpoint the node is empty, and nothing is inserted.
+        // Carry over the endpoint's earlier probe. For a new endpoint, extract() returns an empty handle, and
+        // insert() does nothing.
         protocol_probes_.insert(before.extract(id));
         if (const auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port))
             protocol_probes_[id].poll(loop_, *address, check_path_);
@@ -153,8 +154,8 @@ bool ApplicationWatch::closes(const std::string& listener, bool is_closed) const
     return std::ranges::all_of(found->second, [&](const config::ClusterSettings* cluster) {
         if (health_.paused(cluster->name)) return false;
         if (health_.ports_closed(cluster->name)) return true;
-        // A closed port stays closed until an endpoint is usable. If it reopened earlier, the returning
-        // callers would get 503.
+        // Once the listener's port is closed, keep it closed until an endpoint is usable. If it reopened as
+        // soon as the service accepts connections, callers would come back and get 503.
         return is_closed && cluster->panic_percent == 0 &&
                std::ranges::none_of(health_.health(cluster->name)->statuses(), &EndpointStatus::usable);
     });

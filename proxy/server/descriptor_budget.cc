@@ -31,9 +31,9 @@ void DescriptorBudget::set_aside(std::uint64_t more) {
     set_aside_ = open_descriptors() + more;
 }
 
-// Each client connection needs one descriptor, and we assume that a quarter of them also have an
-// upstream connection. Clients above the result get 503, which is better than a connection that closes
-// without a response.
+// Each client connection needs one descriptor, and we assume that a quarter of them also have an upstream
+// connection. A client beyond the returned limit gets 503. If the descriptors ran out instead, its connection
+// would close without a response.
 std::int64_t DescriptorBudget::connections_max(std::uint32_t wanted) {
     const std::uint64_t others = set_aside_ + (open_files_.all - open_files_.shared);
     const std::uint64_t needed = others + std::uint64_t{wanted} * 5 / 4;
@@ -62,7 +62,8 @@ std::int64_t DescriptorBudget::sockets_max() const {
     return static_cast<std::int64_t>(std::min<std::uint64_t>(left, INT32_MAX));
 }
 
-// Reserved idle connections may use half of the descriptors that remain after the client connections.
+// Idle upstream connections that are reserved for one client (ReservedIdle) may use half of the descriptors
+// that the client connections leave over.
 std::size_t DescriptorBudget::reserved_idle_max(std::int64_t clients_max, unsigned workers) const {
     if (open_files_.all == 0) return SIZE_MAX;
     const std::uint64_t taken = set_aside_ + static_cast<std::uint64_t>(clients_max);

@@ -10,13 +10,14 @@
 namespace outrider::proxy {
 
 namespace {
-// Members forward requests until they learn of the handover. A listener that closes meanwhile may reset their
-// new connections.
+// A leader keeps its listeners open for at least this long after a handover. Other members keep forwarding
+// requests to it until they learn of the change, and closing earlier could reset their new connections.
 constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
 // Requests that waited for the next leader get at least this long to finish, even if the handover used up the
 // drain timeout.
 constexpr Duration kAfterHandoverMin = std::chrono::seconds(3);
-// The holder of a Lease waits at least this long for a successor, because that takes two writes.
+// The holder of a Kubernetes Lease waits at least this long for a successor, because finding one takes two
+// writes to the Lease.
 constexpr Duration kSuccessorWaitMin = std::chrono::seconds(1);
 constexpr Duration kStreamGrace = std::chrono::seconds(1);
 constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);

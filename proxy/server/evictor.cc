@@ -42,7 +42,8 @@ void Evictor::make_room() {
     const bool is_urgent = budget.free_bytes() < budget.bytes_max() / 8 + batch_bytes;
     if (holds_most && is_urgent) peer_cost = 0;
 
-    // Once the budget is exceeded, do not wait for a worker that has not reported its costs.
+    // A `peer_cost` of 0 lets this worker evict regardless of the others. Once the budget is exceeded, do not
+    // wait for a worker that has not reported its costs.
     if (!peer_cost && budget.free_bytes() < 0) peer_cost = 0;
 
     const bool is_overfull = budget.free_bytes() < 0;
@@ -54,8 +55,9 @@ void Evictor::make_room() {
     }
     highest_cost_ = next != candidates.end() ? next->cost() : 0;
 
-    // The input that exceeded the budget keeps arriving, and needs free memory until the next measurement. To
-    // make room for it, evict only requests that have unread input.
+    // If the budget was exceeded, input is probably still arriving, and needs free memory until the next
+    // measurement. Keep evicting until a quarter of the budget is free, but only requests that have unread
+    // input.
     if (is_overfull && next != candidates.begin()) {
         for (; next != candidates.end() && budget.free_bytes() < budget.bytes_max() / 4; ++next) {
             if (next->has_unread_input) evict(*next);
@@ -88,8 +90,8 @@ Evictor::Candidates Evictor::rank() {
 }
 
 // Returns the highest eviction cost among the other workers, or nullopt if one of them has not ranked its
-// requests recently. Asks each such worker, and each worker that should evict first, to rank its requests
-// now.
+// requests recently. Also asks another worker to rank its requests now if its ranking is stale, or if its
+// highest cost exceeds this worker's.
 std::optional<double> Evictor::highest_cost_of_peers() {
     std::optional<double> highest = 0;
     for (Evictor* const peer : peers_) {
@@ -107,7 +109,7 @@ std::optional<double> Evictor::highest_cost_of_peers() {
 }
 
 void Evictor::evict(const http::EvictionCandidate& candidate) {
-    // The connection was chosen only for being idle, and a new request has arrived since then.
+    // Spare a connection that was chosen only for being idle, if a new request has arrived on it since.
     if (candidate.buffered_bytes == 0 && candidate.connection->next_request_arrived()) return;
 
     evicted_since_trim_ += candidate.bytes();

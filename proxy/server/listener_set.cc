@@ -134,7 +134,8 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
         if (!fd)
             return Error{fd.error().message + inherited_port_hint(inherited_, *address), fd.error().code};
         listener.sockets.emplace_back(*fd);
-        // The first socket resolves port 0 for all the others.
+        // With port 0, the kernel picks a port for the first socket. The other sockets must bind the same
+        // port.
         if (i == 0) listener.address = uv::local_address(*fd);
     }
     return listener;
@@ -199,7 +200,8 @@ void ListenerSet::update_ports(FunctionRef<bool(const std::string&, bool)> must_
 
 void ListenerSet::close_port(Listener& listener) {
     const Result<int> reservation = uv::reserve_port(listener.address);
-    // Without a reservation, another process could take the port, so it stays open and its clients get 503.
+    // If the port cannot be reserved, leave it open, and let its clients get 503. Otherwise, another process
+    // could take the port while it is closed.
     if (!reservation) {
         log_debug("listener {} stays open: {}", listener.name, reservation.error());
         return;

@@ -103,8 +103,8 @@ void Pauses::on_timeout(Instant) {
     loop_.schedule(*this, kPauseTick);
     step(PauseEvent::kTick);
     const PauseState state = recent_.back().progress.state();
-    // A download that ends during the command leaves an idle connection. The workers must close it, or it
-    // could keep the service from exiting.
+    // Keep polling the workers while downloads are open. A download that ends during the command leaves an
+    // idle connection, which the workers must close so that it cannot keep the service from exiting.
     const bool downloading = state == PauseState::kPaused && downloads_ != 0;
     if ((state == PauseState::kWaiting || downloading) && workers_asked_ == 0) ask_workers();
     if (state == PauseState::kResuming) resume_responding_clusters();
@@ -152,8 +152,8 @@ void Pauses::log_state() const {
     }
 }
 
-// Asks each worker how many calls the pause must still wait for. A cluster that holds all requests starts no
-// attempt, so a count of 0 cannot become stale.
+// Asks each worker how many upstream calls the pause must still wait for. Once a cluster holds all requests,
+// it starts no new calls, so a count of 0 stays true while the other workers respond.
 void Pauses::ask_workers() {
     workers_asked_ = workers_.size();
     awaited_ = 0;

@@ -57,7 +57,8 @@ Result<Pod> read_pod(const config::EnvLookup& env) {
     Pod pod{.in_kubernetes = env("KUBERNETES_SERVICE_HOST") || env("POD_NAME"),
             .ipv6 = env("POD_IP").value_or("").find(':') != std::string::npos,
             .socket = *socket};
-    // For a Service named `outrider`, Kubernetes itself sets OUTRIDER_PORT to "tcp://IP:PORT".
+    // Ignore a value that is not a port number. If a Service is named `outrider`, Kubernetes itself sets
+    // OUTRIDER_PORT to "tcp://IP:PORT".
     if (const auto port = parse_decimal(env("OUTRIDER_PORT").value_or("")); port && *port <= UINT16_MAX)
         pod.port = static_cast<std::uint16_t>(*port);
     if (const auto port = parse_decimal(env("OUTRIDER_PROBE_PORT").value_or("")); port && *port <= UINT16_MAX)

@@ -185,10 +185,12 @@ void Server::announce_start() const {
     uv::notify_service_manager("READY=1");
 }
 
-// Clients that are queued on an inherited socket have not checked /ready. Accepting therefore waits for the
-// key stores, or requests with an idempotency key would get 503 while the workers are still connecting.
+// Starts accepting connections. Normally, clients arrive only after /ready succeeds, but those that are
+// queued on an inherited socket have not waited for it. In that case, wait for the key stores first.
+// Otherwise, requests with an idempotency key would get 503 while the workers are still connecting.
 void Server::begin_accepting() {
-    // If this process also runs the service, its platform does not check /ready either.
+    // Also wait if this process runs the service as a child (notify_wrapper_), because a hosting platform
+    // does not check /ready either.
     const bool waits_for_stores = listeners_.uses_inherited_socket() || notify_wrapper_;
     if (!waits_for_stores || (!draining() && stores_settled())) {
         listeners_.accept();
@@ -366,7 +368,7 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
         for (const auto& [name, address] : listeners_.bound()) {
-            // A connection to 0.0.0.0 reaches this machine.
+            // A wildcard address needs no special case, because a connection to 0.0.0.0 reaches this machine.
             if (name == route.listener) listeners[route.leader_guard] = {address.ip(), address.port()};
         }
     }
@@ -394,9 +396,9 @@ void Server::mark_cold_clusters() {
     health_->set_cold(std::move(cold));
 }
 
-// The allocator keeps the memory of a traffic burst, because its arenas return only the free space at their
-// ends. malloc_trim() returns the rest once most of the burst is over. It locks each arena in turn, so it is
-// skipped for a burst below `bytes_min`.
+// Returns the memory of a traffic burst to the system, once most of the burst is over. The allocator would
+// keep that memory, because it releases only the free space at the end of each arena. malloc_trim() locks
+// each arena in turn, so skip it for a burst below `bytes_min`.
 void Server::trim_after_burst(std::int64_t bytes_min) {
     Budget::Shared& budget = placement_->budget;
     const std::int64_t held = budget.bytes;
@@ -410,8 +412,9 @@ void Server::trim_memory() {
     loop_.after(kMemoryTrimInterval, [this] { trim_memory(); });
 }
 
-// Memory that one worker has freed cannot be used by another worker or for kernel buffers. Near the limit, it
-// must therefore be returned to the system immediately.
+// Adjusts the memory budget to the key stores' current memory use. If more than half of the budget is in use,
+// also returns freed memory to the system immediately, because neither another worker nor the kernel's
+// buffers can use memory that one worker has freed.
 void Server::fit_budget() {
     Budget::Shared& budget = placement_->budget;
     budget.bytes_max =
@@ -451,8 +454,8 @@ void Server::on_signal(int signum) {
             }
             break;
         case SIGTERM:
-            // The first SIGTERM always drains, even if a preStop hook has already started a drain with
-            // /drain.
+            // Only a second SIGTERM shuts down immediately. The first one never does, even if a preStop hook
+            // has already started the drain through /drain.
             if (sigterm_seen_) {
                 shutdown_now();
             } else {
@@ -493,8 +496,9 @@ void Server::begin_drain(Drain::Scope scope) {
     // Without an inbound listener, no load balancer has to notice the drain.
     if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
         times.delay = Duration(0);
-    // Clients may be queued while the key stores are still connecting. Accept them now, because only an
-    // inherited socket is passed on to the next process.
+    // begin_accepting() may still be waiting for the key stores while clients are queued. Accept those
+    // clients now, or they would be lost when the socket closes. An inherited socket keeps its queue for the
+    // next process.
     if (notify_wrapper_ && !listeners_.uses_inherited_socket()) listeners_.accept();
     if (notify_wrapper_) times = {.delay = Duration(0), .timeout = Duration::max()};
     drain_.start(scope, times,
@@ -506,9 +510,11 @@ void Server::begin_drain(Drain::Scope scope) {
     if (rollouts_) rollouts_->refresh();
 }
 
-// A listener that the service may call keeps accepting connections, but its existing ones are drained. A
-// wrapper waits for the last request with an idempotency key, so in that case every listener that could
-// receive another one is closed.
+// Closes the inbound listeners. If the service may also use one for its outgoing calls, that listener keeps
+// accepting, and only its existing connections are drained.
+//
+// If this process runs the service as a child, every listener that leads to the service is closed. The
+// process waits for the last request with an idempotency key, so no new one may arrive.
 void Server::close_inbound() {
     for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
         const bool inbound = notify_wrapper_

@@ -9,8 +9,8 @@
 namespace outrider::proxy {
 
 namespace {
-// Reports a key store that has not worked yet, so that a rolling update with a wrong password does not
-// replace the working pods. Readiness::Facts::store says how long this keeps the sidecar unready.
+// Reports a key store that has not worked yet. This keeps the sidecar unready, so that a rolling update with
+// a wrong password does not replace the working pods. Readiness::Facts::store says for how long.
 void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {

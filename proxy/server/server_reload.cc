@@ -40,8 +40,8 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     return keys;
 }
 
-// Returns an error message if an election setting has changed, and otherwise an empty string. After such a
-// change, an old and a new majority could each elect a leader.
+// Returns an error message if an election setting has changed, and otherwise an empty string. If a reload
+// could change these settings, members with the old and the new settings could each elect a leader.
 std::string leadership_differs(const config::Settings& now, const config::Settings& next) {
     if (now.leadership.empty() && next.leadership.empty()) return {};
     const auto identity = [](const config::Settings& settings) {
@@ -121,7 +121,7 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
 
     std::map<std::string, std::string> losses;
     if (loaded.settings && !request.allow_keys) losses = key_losses(snapshot_->settings, *loaded.settings);
-    // Other errors in the file are reported first, because they do not require searching a key store.
+    // If the file has other errors too, report only those, which avoids searching a key store.
     if (!losses.empty() && !check(loaded).ok) losses.clear();
     for (const auto& [store, loss] : losses) {
         const auto known = request.holds_keys.find(store);
@@ -206,7 +206,8 @@ Result<void> Server::check_parts(const config::Settings& next) const {
     return stores_->check(next.stores);
 }
 
-// Validates without building a snapshot, because a snapshot's metrics last as long as the process.
+// Validates without building a snapshot. A snapshot registers metrics, which would stay for the life of the
+// process even if the configuration is never used.
 ReloadResult Server::check(const config::LoadResult& loaded) const {
     ReloadResult result{.ok = false, .messages = {}, .generation = snapshot_->generation};
     for (const auto& d : loaded.diagnostics)

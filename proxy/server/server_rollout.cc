@@ -21,7 +21,7 @@ config::ParsedFile parse_local_config(std::string_view text, const std::string& 
 }
 
 // Applies a config version on top of the local config file. `name` stands for the version in error messages.
-// With `proposal`, the guardrails are checked too.
+// With `proposal`, the safety checks run too.
 config::LoadResult load_version(const config::ParsedFile& own, const rollout::Version& version,
                                 std::string name = {}, const config::Proposal* proposal = nullptr) {
     if (!version.text) return own.loaded;
@@ -173,7 +173,8 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
     const bool was_suspended = suspended_;
     suspended_ = version == rollout::Version::none();
     if (suspended_) {
-        // A suspension keeps the current settings, so it cannot fail.
+        // This sidecar has no config version that it can serve, so it responds with 503 to every request. The
+        // new snapshot reuses the current settings, so this step cannot fail.
         config::LoadResult same{snapshot_->settings, {}};
         activate(make_snapshot(same));
     } else if (was_suspended || version.text || rollouts_->participant().serving().text) {
@@ -186,8 +187,8 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
     }
 
     begin_accepting();
-    // This check is deferred, because it asks the participant, which learns of the switch only after
-    // this function returns.
+    // Defer this check. It depends on the state of rollout::Participant, which learns of the switch only
+    // after this function returns.
     loop_.post([this] {
         if (!finishing_) check_leaders_health();
     });

@@ -90,9 +90,11 @@ Result<void> Stores::Entry::read_passwords() {
     const StorePassword own = password_of_url(settings);
     const config::StoreLogin login = newest->login.value_or(*own.login);
 
-    // The file's login may differ from that in `url` from the start, for example when `url` names a
-    // connection pooler. But if `url` has a password and the file names a different user, the Secret has
-    // changed while the pod was starting.
+    // A login is a user, host and database. The file's login may differ from the one in `url` from the start,
+    // for example when `url` names a connection pooler, so accept the first login that the file has.
+    //
+    // The exception is a `url` with a password and a different user than the file. That means that the Secret
+    // changed while the pod was starting, so the file's login counts as changed.
     if (!first_login) {
         const bool has_other_user = !login.user.empty() && login.user != own.login->user;
         first_login = has_other_user && !own.text.empty() ? own.login : login;
@@ -116,8 +118,8 @@ Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) con
                          ": the removed store of this name is still in use; reload when the log says that it "
                          "is closed"};
         }
-        // The default of max_memory depends on the other stores, so it can change although this store's
-        // table has not.
+        // Mention max_memory if it has changed. Its default depends on the other stores, so it can change
+        // although this store's table has not.
         const Bytes before = it->second.settings.max_memory;
         const std::string which = before == settings.max_memory
                                       ? ""

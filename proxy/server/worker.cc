@@ -25,11 +25,13 @@
 namespace outrider::proxy {
 
 namespace {
-// An eviction looks at this many connections of each listener.
+// A search for a connection to close samples this many connections of each listener.
 constexpr unsigned kEvictionCandidates = 256;
-// A small sample may hold only recently used connections, which a load balancer is about to use again.
+// A thorough search samples this many. A small sample may hold only recently used connections, which a load
+// balancer is about to use again.
 constexpr unsigned kThoroughEvictionCandidates = 1024;
-// A connection that just became idle may have its next request in transit.
+// A connection must be idle this long before it is closed to make room. If it has only just become idle, its
+// next request may be in transit.
 constexpr Duration kIdleMin = std::chrono::milliseconds(100);
 // A connection must be idle this long before it is closed to free a file descriptor, unless descriptors are
 // about to run out. This protects TLS handshakes in progress and clients that pause briefly between requests.
@@ -152,8 +154,8 @@ class Worker::Listener final : public http2::ServerHandler {
             if (acceptor_ == nullptr) close_idle_connections();
         });
     }
-    // HTTP/1.1 has no GOAWAY, so idle connections are closed. Otherwise, each connection in a caller's pool
-    // would fail one request.
+    // Closes the idle HTTP/1.1 connections, which have no GOAWAY to tell the client to leave. If they stayed
+    // open, each connection in a caller's pool would fail one request.
     void close_idle_connections() {
         for (http::AcceptedConnection& connection : connections_) {
             const Downstream* const client = downstream_of(connection);
@@ -322,7 +324,8 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
         if (!configured.contains(name)) cluster->retire();
     }
 
-    // A route inherits the state of the previous route with the same listener and name, as its gauges do.
+    // A route inherits state, such as its retry budget, from the previous route with the same listener and
+    // name.
     std::map<std::pair<std::string_view, std::string_view>, const WorkerRoute*> former;
     if (snapshot_) {
         for (const ListenerEntry& listener : snapshot_->shared->listeners) {
@@ -422,8 +425,8 @@ std::shared_ptr<idempotency::StoreClient> Worker::store_client(const std::string
     return connected.client;
 }
 
-// Closes the store clients that no route uses any more. A client stays until its backlog is stored, because
-// the outcome of those keys would otherwise become unknown.
+// Closes the store clients that no route uses anymore. A client stays open until the store has written its
+// backlog of outcomes. Otherwise, the keys in that backlog would get an unknown outcome.
 void Worker::close_unused_stores() {
     std::erase_if(stores_, [](const auto& entry) {
         return entry.second.client.use_count() == 1 && entry.second.store->backlog() == 0;
@@ -474,10 +477,11 @@ void Worker::drain_connections(const std::string& name) {
 
 // ---- connections ------------------------------------------------------------------------------------------
 
-// Closes a connection that has been idle for at least `idle_min`: the oldest of a sample. Returns false if
-// there is none.
+// Closes the longest-idle connection in a sample, if it has been idle for at least `idle_min`. Returns
+// whether it closed one.
 bool Worker::close_idle_connection(Duration idle_min, IdleEvictions::Reason reason) {
-    // Without this pause, each new connection of a flood would cost a search of all busy connections.
+    // After a thorough search has found nothing, use only the small sample for a while. Otherwise, each new
+    // connection of a flood would cause a search of all busy connections.
     const bool searches_all = loop_.now() >= none_idle_until_.load(std::memory_order_relaxed);
     Victim oldest;
     for (auto& [name, listener] : listeners_) {
@@ -530,8 +534,8 @@ bool Worker::connections_scarce() {
 }
 
 // Returns how long a connection may be idle before it is closed to free its file descriptor, or nullopt if
-// there are enough descriptors. This starts before Budget::sockets_scarce() becomes true, at which point
-// requests are aborted and rejected.
+// there are enough descriptors. Idle connections are closed well before Budget::sockets_scarce() becomes
+// true, because at that point requests are aborted and rejected.
 std::optional<Duration> Worker::idle_limit_for_descriptors() const {
     const std::int64_t all = placement_.budget.sockets_max.load(std::memory_order_relaxed);
     const std::int64_t clients = placement_.budget.client_connections.load(std::memory_order_relaxed);
@@ -548,8 +552,8 @@ std::optional<Duration> Worker::idle_limit_for_descriptors() const {
     return 8 * upstream <= 7 * left ? kIdleMinWithSpareDescriptors : kIdleMin;
 }
 
-// Runs for each new client or upstream connection. The other workers help if this one has too few idle
-// connections.
+// Runs for each new client or upstream connection. If this worker cannot free enough file descriptors, it
+// asks the other workers to close idle connections too.
 void Worker::on_descriptor_needed() {
     free_descriptors();
     if (!descriptors_timer_.scheduled()) return;
@@ -604,8 +608,9 @@ void Worker::on_accept(Listener& listener, int fd) {
     }
 }
 
-// Handles a connection above max_connections when this worker has no idle connection to close. The workers
-// after this one, up to `acceptor`, look for an idle connection before any upload is aborted.
+// Handles a new connection above max_connections when this worker has no idle connection to close. It passes
+// the connection from worker to worker until one can close an idle connection. `acceptor` is the worker that
+// began the round. Only when the round is over is a stalled upload aborted instead.
 void Worker::place_at_limit(const std::string& name, int fd, std::size_t acceptor) {
     const std::size_t count = placement_.open.size();
     const std::size_t next = (index_ + 1) % count;
@@ -623,7 +628,8 @@ void Worker::place_at_limit(const std::string& name, int fd, std::size_t accepto
         return;
     }
 
-    // If this worker has no stalled upload either, the next one may have one.
+    // If this worker has no stalled upload to abort, pass the connection to the next worker, which may have
+    // one.
     const bool full = !close_stalled_connection();
     place(name, fd, full ? next : index_, full);
 }

@@ -4,8 +4,9 @@
 namespace outrider::proxy {
 
 namespace {
-// After a failed pause, a cluster keeps rejecting requests for this long. The requests that were queued
-// behind a rejected batch make their calls only at the end of the loop iteration, and must be rejected too.
+// After a failed pause, a cluster keeps rejecting requests for this long. Rejecting only the held requests
+// would miss those that are queued behind a held batch, because they reach the cluster only at the end of the
+// loop iteration.
 constexpr Duration kRefusalTime = std::chrono::milliseconds(10);
 }  // namespace
 

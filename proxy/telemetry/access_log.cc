@@ -33,8 +33,9 @@ constexpr std::uint64_t repeat(unsigned char byte) {
     return 0x0101010101010101u * byte;
 }
 
-// plain() rejects the bytes below kFirst, kOther, the backslash, and the bytes above 0x7E. For bare values
-// that range includes '!', which saves one comparison; the slow path then copies '!' unchanged.
+// Defines the bytes that plain() rejects: those below kFirst, those above 0x7E, the backslash and kOther. A
+// bare value must escape both the space and '"'. Rejecting everything up to '"' covers both with one
+// comparison. That also rejects '!', which the slow path copies unchanged.
 template <Style style>
 struct SpecialBytes {
     static constexpr unsigned char kFirst = style == Style::kBare ? '"' + 1 : ' ';
@@ -124,8 +125,9 @@ template <Style style>
     return p;
 }
 
-// Copies one Word at a time while all bytes are plain; the last word overlaps the one before. n is at least
-// one word. Returns the bytes copied: n, or less if a word needs escaping.
+// Copies one Word at a time, as long as no byte needs escaping. `n` must be at least the size of a Word, and
+// the last Word may overlap the one before. Returns the number of bytes copied, which is less than `n` if a
+// Word needs escaping.
 template <Style style, typename Word>
 std::size_t copy_plain(char* p, const char* s, std::size_t n) {
     const std::size_t last = n - sizeof(Word);

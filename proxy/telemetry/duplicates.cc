@@ -15,14 +15,14 @@
 namespace outrider::proxy {
 namespace {
 
-// A user may submit a form two or three times. A fourth identical request in a row suggests a program that
-// polls.
+// A request suggests polling if it follows this many identical ones in a row. A user may submit a form two or
+// three times, but rarely four.
 constexpr unsigned kSeriesMin = 3;
-// The requests of a slow poll rarely fall within the window for duplicates, so a series tolerates longer gaps
-// than that window.
+// A series is a run of identical requests, which suggests polling. It tolerates gaps of this length, because
+// the requests of a slow poll are usually further apart than the TTL for duplicates.
 constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
-// Long polls from two browser tabs overlap, just like a double click, but their responses are further apart
-// than this.
+// Overlapping requests count as a double click only if they end within this time of each other. Long polls
+// from two browser tabs also overlap, but end further apart.
 constexpr Duration kClickGapMax = std::chrono::seconds(5);
 constexpr std::uint64_t kManyDuplicates = 20;
 constexpr std::size_t kShownNameBytesMax = 64;
@@ -63,7 +63,8 @@ bool is_graphql_or_json_rpc(std::string_view path, std::string_view body_ends) {
            body_ends.starts_with("query") || body_ends.starts_with("mutation");
 }
 
-// Words such as "2fa" and "add2cart" are also folded. A real ID consists only of digits, or has many of them.
+// Returns true if fold_ids() replaced the path's last segment with {id}, but the segment may be a word such
+// as "2fa" or "add2cart". A real ID consists only of digits, or has many of them.
 bool last_id_may_be_word(std::string_view path, std::string_view folded) {
     constexpr std::ptrdiff_t kIdDigitsMin = 4;
     path = without_last_slash(path);
@@ -88,11 +89,13 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
 }
 
 bool PathDuplicates::is_polled() const {
-    // This first test detects polling even on a path with many other writes. The shortest series has three
-    // duplicates, of which one counts as in_series.
+    // A path is polled if its series of identical requests account for its duplicates, even if it has many
+    // other writes. The shortest series has four requests, so it adds three to `duplicates` and one to
+    // `in_series`.
     if (in_series != 0 && kSeriesMin * in_series >= duplicates) return true;
     // Even if every user double-clicks, only half of the requests are duplicates, so a larger share means
-    // polling. A few duplicates with an idempotency key are retries, not polls.
+    // polling. However, if there are only a few duplicates and some have an idempotency key, they are
+    // probably retries.
     return 2 * both_succeeded > requests && (duplicates_with_key == 0 || duplicates >= kManyDuplicates);
 }
 
@@ -145,7 +148,8 @@ DuplicateObserver::EqualRequests DuplicateObserver::find_equal(const ObservedReq
 }
 
 std::optional<DuplicateObserver::Similar> DuplicateObserver::find_similar(const ObservedRequest& request) {
-    // Anonymous clients behind one address differ only in their headers.
+    // Requests from different anonymous clients behind one address may differ only in their headers. For such
+    // clients, a request with other headers must not count as a duplicate.
     const bool is_anonymous = request.reason == PassReason::kNoEndUser;
     if (!request.content || (is_anonymous && !request.key)) return std::nullopt;
 
@@ -162,8 +166,8 @@ std::optional<DuplicateObserver::Similar> DuplicateObserver::find_similar(const 
     const Similar earlier = similar_[index];
     if (!request.declined) similar_[index] = latest;
     if (earlier.content != latest.content || earlier.has_key != latest.has_key) return std::nullopt;
-    // Two workers may update the two tables in opposite orders, so an identical request is reported only by
-    // find_equal().
+    // Leave an identical request to find_equal(). Two workers may update its table and this one in opposite
+    // orders, so both requests could otherwise count as the duplicate.
     if (earlier.whole == latest.whole) return std::nullopt;
     if (request.began > earlier.ended + request.ttl) return std::nullopt;
     if (is_anonymous && earlier.fields != latest.fields) return std::nullopt;

@@ -3,9 +3,9 @@
 // digests are XXH3 with a secret seed, and serve only for statistics.
 //
 // A *duplicate* (a "copy" in identifiers) has the same idempotency key or the same content as an earlier
-// request. An *unblocked duplicate* (a "repeat" in identifiers) is one that reached the service.
+// request. An *unblocked duplicate* ("repeats" in the admin API) is one that reached the service.
 // Content-based deduplication (mode = "content") blocks duplicates that have no key, if it can tell which
-// person sent them.
+// user sent them.
 //
 // A duplicate may arrive at any worker, so all workers share three tables, with one lock for every few
 // buckets:
@@ -125,8 +125,8 @@ struct PathDuplicates {
     // Counts the duplicates that Outrider blocked.
     std::uint64_t stopped = 0;
 
-    // Counts the requests with the same content but a new key. They do not count in `repeats`, because a new
-    // key declares a new request.
+    // Counts the requests with the same content but a new key. They do not count in `duplicates`, because a
+    // new key declares a new request.
     std::uint64_t under_new_key = 0;
 
     std::uint64_t duplicates = 0;

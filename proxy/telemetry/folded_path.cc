@@ -9,7 +9,7 @@ namespace outrider::proxy {
 namespace {
 
 constexpr std::ptrdiff_t kPathWordBytesMax = 32;
-// A segment with more capital letters is probably a token.
+// A segment with more capital letters than this is probably a token, not a word.
 constexpr int kPathWordCapitalsMax = 4;
 // After kFoldedBytesMax, the buffer still has space for a word and an id.
 static_assert(kFoldedBytesMax + 1 + kPathWordBytesMax + 1 + kFoldedId.size() <= sizeof(FoldedPathBuffer));

@@ -68,8 +68,8 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
 
     const std::lock_guard lock(cell.mutex);
     counter.add();
-    // The table is never emptied, so part of it is reserved for Outrider's own errors. Otherwise, a service's
-    // statuses could fill it.
+    // `endings` is bounded and never emptied. Give Outrider's own errors a higher bound, so that a service
+    // with many different statuses cannot crowd them out.
     const std::size_t kinds_max = ending.error ? 2 * kEndingsMax : kEndingsMax;
     if (cell.endings.size() < kinds_max || cell.endings.contains(ending)) ++cell.endings[ending];
     return outcome;

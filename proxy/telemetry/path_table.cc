@@ -47,7 +47,8 @@ std::string_view counted_path(const PathRequest& request, FoldedPathBuffer& buff
                                                         : fold_ids(request.path, buffer);
 }
 
-// Clears the ring's slots for the time steps that began between `before` and `now`.
+// `ring` has one slot for each interval of length `step`. Clears the slots of the intervals that began
+// between `before` and `now`.
 template <typename Ring>
 void clear_new_steps(Ring& ring, Duration step, Instant before, Instant now) {
     const std::int64_t last = now.time_since_epoch() / step;

@@ -158,7 +158,7 @@ void TraceExporter::close(Duration time, std::function<void()> done) {
     send();
 }
 
-// Completes close(), once everything has been sent or the time is up.
+// Completes close(), once everything has been sent or the time is up. Does nothing before close() is called.
 void TraceExporter::end() {
     if (!on_closed_) return;
     loop_.cancel(*this);
