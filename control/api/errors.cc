@@ -60,7 +60,7 @@ Problem problem_of(store::Status status) {
 }
 
 int http_status(Code code) {
-    // etcd's gateway differs from gRPC's own table in these two.
+    // For these two codes, etcd's HTTP gateway differs from the usual mapping of gRPC codes to HTTP statuses.
     if (code == Code::kFailedPrecondition) return 412;
     if (code == Code::kUnimplemented) return 501;
     return grpc::status_for(code);

@@ -28,8 +28,8 @@ struct NeedsOperator {
         }
         return belongs_to && !belongs_to(service_of(range, prefixes));
     }
-    // A service may not attach its key to another service's lease. That lease would then have a foreign key,
-    // so its owner could no longer renew it.
+    // A service may not attach its key to another service's lease. Renewing a lease requires access to all of
+    // its keys, so the lease's owner could then no longer renew it.
     bool check_key_and_lease(const std::string& key, store::LeaseId lease) const {
         return (*this)(key) || (belongs_to && (*this)(lease));
     }
@@ -43,10 +43,11 @@ struct NeedsOperator {
     bool operator()(const store::TxnRequest& txn) const { return any(txn.success) || any(txn.failure); }
     bool operator()(store::LeaseId id) const { return leases.find(id) != nullptr && any(leases.keys(id)); }
     bool operator()(const store::LeaseRevokeRequest& revoke) const { return (*this)(revoke.id); }
-    // A rollout's canary phase ends with the lease of the operator's command, so no other caller may renew
-    // that lease.
+    // Renewals need access to the lease's keys too. For example, a canary phase ends when the lease of the
+    // operator's command expires, and another caller could otherwise keep that phase running.
     bool operator()(const LeaseKeepAlive& keep) const { return (*this)(keep.id); }
-    // Services may not list leases. A lease without keys is protected only by the secrecy of its id.
+    // Services may not list leases. Any caller that knows the id of a lease without keys may use or revoke
+    // that lease, so the ids must stay secret.
     bool operator()(const LeaseLeases&) const { return belongs_to != nullptr; }
     // A new request type needs an operator until it is listed below.
     template <typename T>

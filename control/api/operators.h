@@ -20,7 +20,7 @@ inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver:
 // control plane lists no services.
 using BelongsTo = std::function<bool(const std::string& name)>;
 
-// A service owns the keys below PREFIX + DIRECTORY + "NAME/", for each of these key directories.
+// A service owns the keys below PREFIX + KIND + "NAME/", where KIND is any of these strings.
 inline constexpr const char* kServiceKeyPrefixes[] = {"registry/", "reports/", "seen/", "leadership/"};
 
 // Returns the name of the service that owns every key in the range, or "" if no single service does.

@@ -121,7 +121,7 @@ Result<void> read_grpc(std::string_view bytes, google::protobuf::Message& messag
     if (*size == 0 || *size != bytes.size()) return Error{"this call takes exactly one message"};
     bytes.remove_prefix(grpc::kPrefixSize);
 #if GOOGLE_PROTOBUF_VERSION < 4022000
-    // Otherwise protobuf logs every client string that is not UTF-8.
+    // Silence protobuf, which would log an error for every string from a client that is not UTF-8.
     const google::protobuf::LogSilencer silence;
 #else
     absl::SetMinLogLevel(absl::LogSeverityAtLeast::kFatal);
@@ -154,7 +154,8 @@ Result<std::string> first_object(std::string_view body) {
     return std::move(**object);
 }
 
-// Protobuf 22 changed the words of this error, and varies the number of spaces between them.
+// Recognizes protobuf's error message for an unknown JSON field. Protobuf 22 changed the wording and varies
+// the number of spaces, so both wordings are matched with the spaces removed.
 bool is_about_unknown_field(std::string error) {
     std::erase(error, ' ');
     return error.find("Cannotfindfield") != std::string::npos ||
@@ -171,7 +172,8 @@ const google::protobuf::FieldDescriptor* find_json_field(const google::protobuf:
     return nullptr;
 }
 
-// `value` is a message of `type`, or a list of such messages. first_object() has limited the depth.
+// Removes the fields that the schema does not have. `value` is a message of `type`, or a list of such
+// messages. The recursion is bounded, because first_object() has limited the nesting depth.
 void erase_unknown_fields(nlohmann::json& value, const google::protobuf::Descriptor& type) {
     if (value.is_array()) {
         for (nlohmann::json& element : value)
@@ -190,8 +192,9 @@ void erase_unknown_fields(nlohmann::json& value, const google::protobuf::Descrip
     }
 }
 
-// Ignores unknown fields. Protobuf's option for that also ignores unknown enum names, and a misspelled
-// comparison must not turn into a different one.
+// Parses the JSON into `message`, ignoring unknown fields. Protobuf's option ignore_unknown_fields is not
+// used, because it also ignores unknown enum names. A misspelled comparison such as "GRAETER" would then
+// silently become the default, EQUAL.
 auto read_json(const std::string& object, google::protobuf::Message& message) {
     auto status = google::protobuf::util::JsonStringToMessage(object, &message);
     if (status.ok() || !is_about_unknown_field(std::string(status.message()))) return status;
@@ -236,7 +239,8 @@ Result<Message> parse(Encoded body) {
     if (object->empty()) return message;
 
     auto status = read_json(*object, message);
-    // Go's base64 decoder, and so etcd, skips line breaks. Protobuf's decoder does not.
+    // If parsing failed, try again without line breaks. etcd accepts them in base64 values, but protobuf's
+    // decoder does not.
     if (!status.ok()) {
         message.Clear();
         if (const std::string joined = without_line_breaks(*object); joined.size() < object->size())
@@ -434,8 +438,8 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
             return parse_as<v3::MoveLeaderRequest>(body,
                                                    [](const auto& in) { return MoveLeader{in.targetid()}; });
         case Call::kHash:
-            // The only field of a HashKV request is the revision, so a non-empty message must be asking for
-            // one.
+            // Reject a request for the hash at a specific revision. The revision is the only field of a
+            // HashKV request, so any non-empty message specifies a revision.
             if (encoding == Encoding::kGrpc && bytes.size() > grpc::kPrefixSize)
                 return refuse(Code::kInvalidArgument, "only the latest state has a hash: omit the revision");
             return parse_empty<v3::HashRequest, HashCall>(body);

@@ -46,8 +46,8 @@ void write_header(const Identity& identity, store::Revision revision, v3::Respon
 }
 
 HttpResponse refuse(Call call, const Problem& problem) {
-    // Election calls report their errors as kUnknown. kUnavailable is the exception, because it tells the
-    // client that another node may be able to serve the call.
+    // As in etcd, lock and election calls report their errors with the code kUnknown. Only kUnavailable is
+    // kept, because it tells the client that another node may be able to serve the call.
     const bool loses_code = is_election(call) && problem.code != Code::kUnavailable;
     return refuse(loses_code ? Code::kUnknown : problem.code, problem.text);
 }

@@ -25,8 +25,8 @@ Shares::Charges Shares::charges_of(const store::Command& command) const {
 }
 
 bool Shares::reserve(const Charges& charges, store::Store& store) {
-    // Old revisions count against a service's share only while the store is full, because compaction normally
-    // limits their size.
+    // Normally only the newest values count against a service's share, because compaction keeps old revisions
+    // small. While the store is full, the old revisions count too.
     const bool full = store.bytes() >= options_.store_bytes_max;
     for (const auto& [service, bytes] : charges) {
         std::uint64_t total = bytes + in_flight_[service];
@@ -52,8 +52,8 @@ void Shares::release(const Charges& charges) {
 
 bool Shares::add_lease(Instant now, const std::string& service, store::LeaseId id, const store::Store& store,
                        std::size_t nodes) {
-    // Leases that no longer exist stop counting. Each call checks only a few, so a flood of
-    // calls stays cheap.
+    // Forget the leases that the store no longer has, except those whose grant may still be in flight. Check
+    // only a few leases per call, so that a flood of calls stays cheap.
     constexpr std::size_t kCheckedMax = 16;
     std::deque<Grant>& grants = grants_[service];
     for (std::size_t left = std::min(kCheckedMax, grants.size()); left > 0; --left) {

@@ -21,7 +21,7 @@ namespace outrider::api {
 class Shares {
   public:
     struct Options {
-        // The key prefixes under which the services have their key directories (operators.h).
+        // The key prefixes under which the services have their keys (operators.h).
         std::vector<std::string> prefixes;
 
         // The number of services. reserve() and add_lease() require at least one.

@@ -20,7 +20,7 @@ bool refused_before_proposal(const AttemptEnd& end) {
         "etcdserver: rpc not supported for learner",
         "etcdserver: not leader",
         "etcdserver: not capable",
-        // While the secret changes, another member may accept the token.
+        // While the secret is being rotated, another member may accept the token that this member refused.
         api::kTokenMissing.text,
         api::kTokenWrong.text,
     };
@@ -31,17 +31,18 @@ bool is_refusal(const AttemptEnd& end, store::Status status) {
     return end.text == api::problem_of(status).text;
 }
 
-// Handles a refusal that does not justify a failover.
+// Decides what follows when a write in a client session is refused, and the refusal is no reason to try
+// another endpoint.
 AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied) {
     if (is_refusal(end, store::Status::kSessionResponseGone)) return AttemptDecision::kUnknown;
 
-    // The last two errors mean that another client uses the session.
+    // kSessionStale and kSequenceReused mean that another client is using the same session.
     const bool lost = is_refusal(end, store::Status::kSessionUnknown) ||
                       is_refusal(end, store::Status::kSessionStale) || end.text == api::kSequenceReused.text;
     if (lost) return maybe_applied ? AttemptDecision::kUnknown : AttemptDecision::kNewSession;
 
-    // These refusals come from a full store or a proxy (code 0) and never go through the Raft log. The
-    // session was not checked, so an earlier attempt may still take effect.
+    // A refusal from a full store or from a proxy (code 0) does not go through the Raft log. It therefore
+    // says nothing about an earlier attempt of the same write, which may still take effect.
     const bool session_not_checked = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
     return maybe_applied && session_not_checked ? AttemptDecision::kUnknown : AttemptDecision::kDeliver;
 }
@@ -49,8 +50,8 @@ AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied
 // Returns true if the member, or a proxy in front of it, does not know whether the call took effect.
 bool uncertain(const AttemptEnd& end) {
     if (is_code(end, api::Code::kUnavailable) || is_code(end, api::Code::kDeadlineExceeded)) return true;
-    // A response without a gRPC code comes from a proxy or another server. Its 501 only means that the method
-    // is unknown (RFC 9110 section 15.6.2).
+    // A response without a gRPC code comes from a proxy or another server. Any 5xx status then leaves the
+    // outcome open, except for 501, which says that the request is not supported (RFC 9110 section 15.6.2).
     return end.code == 0 && end.http_status >= 500 && end.http_status != 501;
 }
 

@@ -32,8 +32,8 @@ Result<HostPort> split_endpoint(const std::string& text) {
     return HostPort{std::move(host), static_cast<std::uint16_t>(*port)};
 }
 
-// Returns true if the code means that the session API does not exist, which is how etcd or a proxy in front
-// of it responds.
+// Returns true if this gRPC code (0 if the response had none) means that the server has no session API. An
+// etcd, or a proxy in front of it, responds with one of these codes.
 bool means_no_sessions(int code) {
     return code == 0 || code == static_cast<int>(api::Code::kNotFound) ||
            code == static_cast<int>(api::Code::kUnimplemented);
@@ -51,7 +51,8 @@ Result<void> check_endpoints(const std::vector<std::string>& endpoints) {
     return {};
 }
 
-// One DNS lookup of an endpoint. The timer fires when the lookup counts as slow.
+// One DNS lookup of an endpoint. If the lookup is slow, the timer fires and reports the endpoint's last known
+// address instead, if there is one.
 class Client::Lookup final : public Timer {
   public:
     Lookup(Endpoint& endpoint, std::function<void(Result<uv::SocketAddress>)> found)
@@ -202,7 +203,8 @@ void Client::connect(std::size_t endpoint, std::size_t lane, const uv::SocketAdd
     pipeline->lane = lane;
     pipeline->dialed = address;
     state.pipeline = pipeline;
-    // Each call has its own deadline. The read timeout only closes a connection that will not recover.
+    // Each call has its own deadline, so the read timeout can be long. Its only purpose is to close a
+    // connection that has hung.
     pipeline->open(address,
                    {.connect = options_.connect_timeout,
                     .read = 10 * options_.attempt_timeout,
@@ -273,7 +275,8 @@ void Client::on_pipeline_gone(Pipeline& pipeline, bool at_fault) {
     }
     state.key.restart();
 
-    // A TLS mode or certificate mismatch is a configuration error, so it is reported like a wrong secret.
+    // A mismatch of the TLS mode or the certificate is a configuration error. Record it as denied access,
+    // like a wrong secret.
     if (pipeline.tls_refused() || failure.kind == tls::FailureKind::kPlainText ||
         failure.kind == tls::FailureKind::kCertificate)
         was_denied_ = true;
@@ -285,7 +288,8 @@ void Client::retire(Pipeline& pipeline) {
     Endpoint::LaneState& state = endpoints_[pipeline.endpoint].lanes[pipeline.lane];
     if (state.pipeline != &pipeline) return;
     if (state.retired != nullptr) {
-        // A lane has at most two connections.
+        // A lane keeps at most one retired connection. If calls are still waiting on the previous one,
+        // continue to use the current connection.
         if (state.retired->has_waiting_requests()) return;
         state.retired->detach_owner();
     }
@@ -339,7 +343,8 @@ void Client::survey_when_due() {
 
     choice_.begin_survey();
     for (std::size_t i = 0; i < endpoints_.size(); ++i) {
-        // An open connection would stay with a foreign node after the endpoint's name has been corrected.
+        // Stop using the connections to a node of another control plane. A new connection resolves the
+        // endpoint's name again, and so reaches the right node once DNS has been corrected.
         for (const Endpoint::LaneState& lane : endpoints_[i].lanes) {
             if (choice_.is_foreign(i) && lane.pipeline != nullptr && lane.pipeline->connected())
                 retire(*lane.pipeline);
@@ -382,7 +387,7 @@ void Client::start_next_write() {
         attempt(write);
     } else if (!opening_session_) {
         opening_session_ = true;
-        // A retry may open a second session, which expires unused.
+        // Retrying this call is harmless. At worst it opens a second session, which expires unused.
         attempt(add_call(Rpc<v3::SessionOpenRequest>::kPath, "{}", Effect::kRepeatable, {},
                          [this](RawReply raw) { on_session_opened(std::move(raw)); }));
     }
@@ -426,8 +431,8 @@ void Client::adopt_session(std::uint64_t id) {
     start_next_write();
 }
 
-// Moves the call to a new session. The cluster no longer knows the old one, and no attempt of the call has
-// taken effect.
+// Moves the call to a new session. This is safe only if the old session is lost and no attempt of the call
+// has taken effect.
 void Client::change_session(PendingCall& call) {
     session_ = {};
     call.wait_for_session();

@@ -32,7 +32,8 @@ void ClusterChoice::on_status(std::size_t endpoint, const Status& status, Instan
     awaited_.reset(endpoint);
     if (status.cluster_id != 0 || !responded_[endpoint]) endpoints_[endpoint] = status;
 
-    // The remaining endpoints cannot change this result, so a frozen node does not delay it.
+    // Follow an ID as soon as a majority of all endpoints reports it. The remaining responses cannot change
+    // that result, and waiting for them would let a frozen node delay the client.
     const std::uint64_t agreed = majority_id(reported_ids(/*only_with_leader=*/true), endpoints_.size());
     if (agreed != 0) followed_ = agreed;
     if (awaited_.none()) end_survey(now);
@@ -63,8 +64,9 @@ void ClusterChoice::end_survey(Instant now) {
 bool ClusterChoice::on_response(std::size_t endpoint, std::uint64_t cluster_id, Instant now) {
     if (endpoints_.size() == 1 || cluster_id == 0) return true;
 
-    // No survey can tell the ID of endpoints that refuse the status call. Discarding their first response
-    // would leave the outcome of every first write unknown.
+    // If the endpoint refuses status calls, a survey cannot learn its cluster ID, so adopt the ID in this
+    // response. Otherwise the client would discard the response, and the outcome of its first write would
+    // always be unknown.
     if (followed_ == 0 && endpoints_[endpoint].refused && !ids_differ()) followed_ = cluster_id;
 
     const bool accepted = cluster_id == followed_;

@@ -44,7 +44,8 @@ void EndpointPicker::failed(std::size_t index, Instant now) {
     Endpoint& endpoint = endpoints_[index];
     if (endpoint.not_before > now) return;
     endpoint.not_before = now + endpoint.backoff.next(random_);
-    // Without this step, the first call after the backoff would return to the failed endpoint.
+    // Move on to the next endpoint. Otherwise the first call after the backoff would return to
+    // the failed one.
     if (index == current_ || index == first_usable()) current_ = (index + 1) % endpoints_.size();
 }
 

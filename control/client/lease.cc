@@ -45,7 +45,7 @@ void Lease::stop() {
 }
 
 void Lease::choose_id() {
-    // The id must be positive, and 0 would let the server choose one.
+    // Choose a random positive id. The lowest bit is set because the id 0 would ask the server to choose.
     id_.value = static_cast<std::int64_t>(client_.picker().random().next() >> 1) | 1;
     exists_ = false;
 }
@@ -168,7 +168,8 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
         renewal_failure_ = reply.reason;
         keeper_->renewal_failed(now);
     }
-    // After a pause of the process, this response may be the first event after the expiry.
+    // Check for expiry now. If the process was paused, the lease may have expired without its timer
+    // having fired yet.
     advance_keeper(now);
 }
 

@@ -78,7 +78,8 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
     if (endpoint_at_fault(end)) client_.picker_.failed(endpoint_, now);
     if (end.kind == AttemptEnd::Kind::kResponded && !endpoint_at_fault(end))
         client_.picker_.succeeded(endpoint_);
-    // An etcd may refuse a survey's status call, and still serve all other calls.
+    // Calls to one specific endpoint, such as the status calls of a survey (cluster_choice.h), do not count
+    // as denied access. An etcd may refuse status calls and still serve all other calls.
     if (denies_access(end) && options_.endpoint == kAnyEndpoint) client_.was_denied_ = true;
 
     const AttemptDecision decision = decide(end, effect_, maybe_applied_);
@@ -93,7 +94,8 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
         return;
     }
     if (decision == AttemptDecision::kUnknown && effect_ == Effect::kSession) {
-        // The refusal says nothing about earlier attempts, or says that the response was not stored.
+        // The write was refused, but its outcome is still unknown. Either an earlier attempt may have taken
+        // effect, or the write was applied and its response was too large to store.
         const std::string& endpoint = client_.endpoints_[endpoint_].text;
         client_.finish(*this, {.outcome = Outcome::kUnknown,
                                .code = end.code,
@@ -168,9 +170,10 @@ bool Client::PendingCall::tried_every_usable_endpoint() const {
     return true;
 }
 
-// Returns true if all endpoints were tried, and another attempt is pointless. Either the secret was refused,
-// or the last refusal's latency suggests that a retry would miss the deadline. A late retry would turn a
-// write's known outcome into an unknown one.
+// Returns true if the call should give up after a refusal. This requires that all endpoints were tried, and
+// that either the secret was refused or the deadline is too close for a retry, judging by how long the last
+// refusal took. If a retried write ran into the deadline, its outcome would be unknown instead of a
+// definite failure.
 bool Client::PendingCall::refusal_is_final(Instant now) const {
     return refusal_latency_ && tried_every_usable_endpoint() &&
            (deadline_ - now < 2 * *refusal_latency_ || best_reason_is_secret_);
@@ -189,7 +192,8 @@ void Client::PendingCall::end_failed() {
         reply.secret_refused = true;
         reply.outcome = Outcome::kRefused;
         reply.code = static_cast<int>(api::Code::kUnauthenticated);
-        // One endpoint's refusal says nothing about the control plane: its address may have been reassigned.
+        // Record the refusal only if the call was free to try every endpoint. A single endpoint may refuse
+        // the secret because its address now belongs to another control plane.
         if (options_.endpoint == kAnyEndpoint) client_.secret_refusal_ = reply.reason;
     }
     if (options_.endpoint == kAnyEndpoint && client_.choice_.ids_differ())
@@ -225,7 +229,8 @@ void Client::PendingCall::on_response_body(std::span<const std::string_view> sli
 void Client::PendingCall::on_response_end(std::span<const http::Field>) {
     if (status_ == 200 && options_.endpoint == kAnyEndpoint &&
         !client_.accept_cluster(endpoint_, cluster_id_in(response_body_))) {
-        // The client may follow that control plane in a moment, so the call counts as possibly applied.
+        // The response came from a control plane that the client does not follow, so discard it. The call
+        // still counts as possibly applied, because the client may soon switch to that control plane.
         end_attempt({.kind = AttemptEnd::Kind::kLost}, kOtherClusterReason);
         return;
     }
@@ -299,8 +304,8 @@ void Client::PendingCall::on_deadline() {
 }
 
 // Moves the call to another endpoint. A write that cannot safely be repeated waits until its deadline
-// instead. The last untried endpoint gets more time, because a node without a leader is slow to report that
-// it has none.
+// instead. If every endpoint has been tried, the attempt gets more time, because a node without a leader
+// takes a while to respond with that error.
 void Client::PendingCall::on_attempt_timeout(Instant now) {
     // After a pause of the process, the deadline may have passed too.
     if (now >= deadline_) {

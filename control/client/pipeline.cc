@@ -16,8 +16,8 @@ void Pipeline::detach_owner() {
     cancel();
 }
 
-// The peer's certificate expires soon. The connection closes once no call is in flight, or with the first
-// response after the expiry.
+// Called when the peer's certificate is about to expire. The connection closes as soon as no call is in
+// flight. If it stays busy, it closes with the first response after the expiry.
 void Pipeline::on_peer_expiring() {
     expiring_ = true;
     if (in_flight_.empty()) cancel();

@@ -110,7 +110,8 @@ void Watch::open_stream() {
                          });
 }
 
-// The client holds any call until it has a usable endpoint, so the end of a cheap call is the signal.
+// Waits until the client has a usable endpoint. The client delays every call until then, so this makes a
+// cheap status call and continues when that call ends.
 void Watch::await_endpoint() {
     call_ = client_.call(v3::StatusRequest(), {.timeout = options_.check_timeout},
                          [this](const Reply<v3::StatusResponse>& reply) {
@@ -224,7 +225,8 @@ void Watch::on_stream_line(std::string_view text) {
         return;
     }
 
-    // While a liveness check is in flight, its response restarts the timer.
+    // The stream is alive, so restart the silence timer. If a liveness check is in flight, on_checked()
+    // restarts the timer instead.
     if (call_ == 0) {
         client_.loop().cancel(create_deadline_);
         client_.loop().schedule(silence_timer_, options_.check_interval);

@@ -278,7 +278,8 @@ void WatchCursor::on_disconnected() {
     pending_.clear();
     pending_bytes_ = 0;
     if (want_ != Want::kWatch) return;
-    // The check compares revisions, so it is skipped until the cursor has seen one.
+    // Before the watch resumes, check that the cluster has not lost history. That check compares revisions,
+    // so skip it if the cursor has not received a revision yet.
     if (began_) {
         want_ = Want::kCheck;
     } else {

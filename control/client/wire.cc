@@ -24,11 +24,11 @@ v3::Refusal wrong_secret_refusal() {
 }
 
 bool refuses_secret(const v3::Refusal& refusal) {
-    // In etcd's protocol, the field `error` is the error's identifier.
+    // In etcd's protocol, the field `error` identifies the error, and `message` explains it.
     const bool bad_token =
         refusal.error() == api::kTokenMissing.text || refusal.error() == api::kTokenWrong.text;
-    // etcd authenticates users instead of checking a secret. It uses the same error identifiers, but its
-    // message only repeats the identifier.
+    // An etcd sends the same two errors, but they then concern a user's credentials, not the secret. etcd can
+    // be recognized by its `message`, which only repeats `error`.
     const bool from_etcd = refusal.message() == refusal.error();
     return bad_token && !from_etcd;
 }
@@ -40,7 +40,8 @@ bool from_json(std::string_view text, google::protobuf::Message& message) {
 }
 
 std::uint64_t cluster_id_in(std::string_view response) {
-    // No stored data can imitate this name: keys and values are in base64, and other strings escape quotes.
+    // A plain text search is safe, because stored data cannot contain this pattern. Keys and values are in
+    // base64, and any quotes in other strings are escaped.
     constexpr std::string_view kName = R"("cluster_id":)";
     const std::size_t name = response.find(kName);
     if (name == std::string_view::npos) return 0;

@@ -13,7 +13,8 @@ constexpr Duration kIneligibleAfterTransfer = 1s;
 
 void Candidacy::set_healthy(bool healthy, Instant now, Handover kind) {
     now_ = now;
-    // A leader also processes a repeated unhealthy report, because it may make the handover urgent.
+    // Ignore a report that changes nothing. A leader still handles a repeated unhealthy report, because the
+    // new report may make its handover urgent.
     if (healthy == healthy_ && (healthy || !own_term_)) return;
     healthy_ = healthy;
     if (!healthy) {
@@ -27,8 +28,9 @@ void Candidacy::set_may_campaign(bool may_campaign, Instant now) {
     now_ = now;
     if (may_campaign == may_campaign_) return;
     may_campaign_ = may_campaign;
-    // Keep the current round if a leader is known. Otherwise two candidates that hear each other's proposals
-    // would both abort their rounds.
+    // If another member is known as the leader, do not abort a round in progress. A candidate counts as the
+    // leader as soon as its proposal is heard, so two candidates that heard each other would otherwise both
+    // abort their rounds.
     if (own_term_ || (!may_campaign && leader(now))) return;
     if (!may_campaign) abort_round();
     schedule_round(0ms, kCampaignJitter);
@@ -86,7 +88,8 @@ void Candidacy::on_quiesced(Instant now) {
 
 void Candidacy::on_stuck(Instant now) {
     now_ = now;
-    // The report only matters during a handover. At any other time it is stale, and renewals continue.
+    // Stop renewing the lease only during a handover. At any other time the report of a stuck
+    // request is stale.
     renews_ = !handover_;
     if (!renews_) abort_round();
 }

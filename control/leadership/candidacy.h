@@ -11,7 +11,7 @@
 // to make tokens.
 //
 // Invariants, with clocks that differ in speed by at most 5 %:
-//   * at most one process of a group has a own_term() whose `until` is in the future
+//   * at most one process of a group has an own_term() whose `until` is in the future
 //   * a process that begins to lead has a higher token than all before it, unless state was lost
 //     (see hybrid_clock.h)
 #pragma once

@@ -43,8 +43,9 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
             "an election needs its own name among at most 15 members");
     member_index_ = static_cast<std::uint32_t>(self - members.begin());
 
-    // Rule 4: the wait outlasts a vote that the previous process gave. It also lets the wall clock pass a
-    // forgotten token (hybrid_clock.h).
+    // Do not vote yet (rule 4 in election.h). Before a restart, this member may have voted for a lease that
+    // is still running. The wait also lets the wall clock advance past any token that the member has
+    // forgotten (hybrid_clock.h).
     votes_at_ = now + settings_.lease + drift(settings_.lease);
     schedule_round(0ms, kCampaignJitter);
 }
@@ -95,8 +96,8 @@ void Election::on_time(Instant now, WallTime wall) {
     if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
-    // A round that was outbid is not resent. It only had until this resend time to find a majority among the
-    // other members.
+    // Resend the round's request, unless a member has promised a higher ballot to another candidate. Such a
+    // round is aborted if the remaining members have not given it a majority by now.
     if (round_ && now >= round_->resend_at) {
         if (round_->outbid) {
             abort_round();
@@ -142,8 +143,9 @@ const std::string& Election::disagreement() const {
 void Election::vote(const Message& message) {
     const bool prepare = message.kind == Kind::kPrepare;
     if (!votes(now_)) {
-        // This member cannot vote yet, but still reports its wall time. A token needs a majority of clocks
-        // (hybrid_clock.h), and a voting member's clock may be wrong.
+        // This member cannot vote yet, but it still replies with its wall time. A new token needs a
+        // majority of clocks that agree (hybrid_clock.h), so this clock may be needed if a voting member's
+        // clock is wrong.
         if (prepare) reply(message, make_message(Kind::kHello, message.ballot));
         return;
     }
@@ -151,14 +153,14 @@ void Election::vote(const Message& message) {
     const bool held_by_other = now_ < vote_.until && vote_.process != process_of(message);
     // A restarted process may reuse a ballot number from before its restart.
     const bool reused = message.ballot == promised_ && promised_to_ != process_of(message);
-    // A renewal may carry a lower token than the accepted one. While a leader is renewing, a higher token can
-    // only come from a failed round.
+    // Refuse a token below the highest accepted one, except in a renewal. If the leader is still renewing,
+    // the higher token must have come from a round that failed.
     const bool token_too_low = message.token < accepted_ && !message.renews;
     const bool is_stale = message.ballot < promised_ || (prepare ? reused : token_too_low);
     if (held_by_other || is_stale) {
         Message refusal = make_message(Kind::kRefuse, message.ballot);
-        // The candidate gives up its round only for a higher promise, so a reused ballot is reported as one
-        // higher.
+        // If the ballot was reused, report a promise that is higher by one. The candidate starts over with a
+        // new ballot only when it sees a promise above its own ballot.
         refusal.promised = promised_ + (reused ? 1 : 0);
         refusal.token = tokens_.highest();
         reply(message, std::move(refusal));
@@ -184,9 +186,9 @@ void Election::vote(const Message& message) {
 // Gives another candidate time to finish its round, which would fail if this member sent a higher ballot.
 void Election::yield() {
     if (own_term_ || yields_until_) return;
-    // The other candidate may need three trips of a tenth of the lease each, and a quarter of the lease to
-    // compare clocks. A longer wait would outlast the lease of a leader that dies in a renewal, and
-    // delay its successor.
+    // Allow the other candidate three round trips of a tenth of the lease each, plus a quarter of the lease
+    // to compare clocks. Do not wait longer: that candidate may be a leader that dies during a renewal, in
+    // which case the wait would outlast its lease and delay the next election.
     yields_until_ = now_ + settings_.lease * 2 / 3;
     if (round_) {
         abort_round();
@@ -195,12 +197,13 @@ void Election::yield() {
     schedule_round(0ms, kCampaignJitter);
 }
 
-// Records the sender of a Propose as the leader. A majority has promised its ballot, so the
-// sender probably wins.
+// Records the sender of a Propose as the leader. The sender has not won yet, but it probably will, because a
+// majority has promised its ballot.
 void Election::note_proposal(const Message& message) {
     tokens_.observe(message.token);
-    // Ballots restart from zero when a majority restarts, which takes longer than a lease. The last ballot
-    // heard can therefore outrank this one only if it is recent.
+    // Ignore this Propose if one with the same or a higher ballot was heard within the last lease. An older
+    // ballot is not compared, because ballots begin at zero again after a majority has restarted. Such a
+    // restart takes longer than a lease.
     const bool recent = now_ < heard_at_ + settings_.lease;
     if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
     if (process_of(message) == released_.process && message.ballot <= released_.ballot) return;
@@ -230,7 +233,8 @@ void Election::on_release(const Message& message) {
         return true;
     };
 
-    // A leader may release in the middle of a renewal, after this member has yielded to its Prepare.
+    // If this member has yielded to the sender's Prepare, stop waiting for that round. This happens when a
+    // leader releases its lease in the middle of a renewal.
     const bool yielded = yields_until_ && promised_to_ == process_of(message) && promised_ <= message.ballot;
     if (yielded) yields_until_.reset();
 
@@ -265,7 +269,8 @@ void Election::begin_round() {
     ballot_ = counter_ * kMemberSlots + member_index_;
     round_.emplace();
     clocks_.begin_round();
-    // A member forgets its promise in a restart, so a round must end before that member votes again.
+    // Limit the round to less than a lease. A member that restarts forgets its promise, and the round must be
+    // over before that member votes again (rule 4 in election.h).
     round_->ends = now_ + settings_.lease - drift(settings_.lease);
     yields_until_.reset();
     send_request();
@@ -281,8 +286,8 @@ void Election::send_request() {
         message.port = settings_.port;
     }
 
-    // While a round waits for clock samples, it asks all members again, because a faster reply gives a
-    // tighter bound on a member's clock. `accepted` is still empty at that stage.
+    // While the round waits for the members' clocks to agree, ask all members again, because a faster reply
+    // measures a member's clock more precisely. Using `accepted` achieves that, since it is still empty.
     const std::uint32_t agreed =
         round_->proposed || round_->waits_until ? round_->accepted : round_->promised;
     for (std::size_t i = 0; i < settings_.members.size(); ++i) {
@@ -355,7 +360,8 @@ void Election::win() {
 
 void Election::abort_round() {
     if (!round_) return;
-    // Some members may have accepted. A Release saves them from waiting for the lease to end.
+    // Some members may have accepted the Propose. Send a Release, so that they need not wait for that
+    // lease to expire.
     if (round_->proposed && !own_term_) broadcast(make_message(Kind::kRelease, ballot_));
     const bool outbid = round_->outbid;
     round_.reset();
@@ -364,7 +370,8 @@ void Election::abort_round() {
         return;
     }
 
-    // Two candidates that do not hear each other cannot yield. A growing random delay separates their rounds.
+    // Another candidate has outbid this round. If the two cannot hear each other, neither yields, and they
+    // could outbid each other forever. Back off for a growing random time to separate their rounds.
     schedule_round(0ms, std::min(kCampaignJitter * (1 << failures_), settings_.lease / 2));
     failures_ = std::min(failures_ + 1, kBackoffDoublingsMax);
 }

@@ -162,7 +162,7 @@ class Election final : public Candidacy {
     Leader heard_leader_;
     Instant heard_at_{};
 
-    // Remembers the latest Release, because a Release may overtake its Propose.
+    // Remembers the latest Release, because a Release may arrive before its Propose.
     Lease released_;
 
     // After promising another candidate's ballot, this member does not campaign until this time. The member

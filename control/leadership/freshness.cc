@@ -27,8 +27,8 @@ std::optional<Position> Freshness::min_position(Instant now) const {
     const auto sample = std::find_if(samples_.begin(), samples_.end(),
                                      [&](const Sample& one) { return now - one.asked <= max_staleness_; });
     if (sample == samples_.end()) return {};
-    // A report that the replica is lagging is valid only briefly, because the replica may have caught up
-    // since.
+    // Refuse the read if the replica has recently reported a lower position. Ignore an older report, because
+    // the replica may have caught up since.
     const bool behind = applied_ < sample->last && now - applied_at_ < max_staleness_ / 4;
     return behind ? std::nullopt : std::optional(sample->last);
 }

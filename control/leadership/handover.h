@@ -103,7 +103,7 @@ class RequestWait {
     };
 
     // Returns the `limit` for step(). An unhealthy leader gives up after kUrgentWait without a response to a
-    // write and without a key at stake, unless `patience` demands more.
+    // write and without a key at stake, unless `write_grace` demands more.
     Duration limit_for(Handover kind, const HandoverLimits& limits, Requests requests, WriteGrace write_grace,
                        Instant now) {
         const bool responded = requests.write_responses != write_responses_;

@@ -44,8 +44,8 @@ void MajorityClock::on_reply(std::size_t member, Token wall, Instant asked, Inst
     if (asked > now || known_is_tighter) return;
     known = offset;
 
-    // Clear the doubt only if the token was also high enough. If it was too low, it stays too low even after
-    // the clocks agree.
+    // The doubt about the latest token (see doubt()) ends once the clocks agree, but only if they show that
+    // the token was high enough. A token that was too low stays in doubt.
     const bool high_enough =
         majority_within(std::numeric_limits<std::int64_t>::min(), token_offset_ + tolerance_millis_);
     if (agreed() && high_enough) doubt_.clear();

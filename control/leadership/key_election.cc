@@ -15,7 +15,8 @@ constexpr int kFailuresMax = 4;
 
 KeyElection::KeyElection(Settings settings, std::uint64_t seed, Instant now)
     : Candidacy(0, seed, now), settings_(std::move(settings)), takeover_delay_(settings_.takeover_delay) {
-    // With a takeover delay, the process waits for the watch instead of reading at once.
+    // With a takeover delay, another member is preferred as the leader, so there is no hurry. Postpone the
+    // first read by a random time. A watch event can still trigger it earlier.
     if (takeover_delay_ != 0s) schedule_round(0s, settings_.poll);
 }
 
@@ -46,7 +47,8 @@ std::optional<Leader> KeyElection::leader(Instant now) const {
 
 // ---- a round ----
 
-// Returns whether a response belongs to the round in progress. An expired leadership also ends its round.
+// Returns whether a response belongs to the round in progress. If this process's term has expired, that term
+// and its round end first, so the result is false.
 bool KeyElection::expects(std::uint64_t round, Instant now) {
     now_ = now;
     if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
@@ -103,9 +105,10 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
     if (!expects(round, now)) return;
     informed_ = true;
 
-    // The key may still be attached to a lease that this process has given up.
+    // The key `leader` may still be attached to a lease that this process has given up.
     const bool abandoned = keys.leader && keys.lease != lease_ && is_own(keys.lease);
-    // A control plane may serve reads but refuse writes, so the backoff grows until a leader exists.
+    // Reset the backoff only once the group has a leader. A successful read is not enough, because the
+    // control plane may serve reads but refuse writes.
     if (keys.leader && !abandoned) failures_ = 0;
     tokens_.observe(keys.token);
     if (keys.leader) tokens_.observe(keys.leader->token);
@@ -137,7 +140,8 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
 void KeyElection::campaign_if_vacant(const Keys& keys, WallTime wall) {
     if (keys.leader || !may_lead() || !may_campaign_) {
         drop_lease();
-        // A change to the keys triggers an earlier round, unless the watch is silent.
+        // Schedule the next read as a fallback. The watch normally starts a round sooner, when
+        // the keys change.
         const bool ineligible = !keys.leader && ineligible_until_ > now_;
         const Duration wait = ineligible ? ineligible_until_ - now_ : settings_.poll;
         end_round(wait, wait);
@@ -179,7 +183,8 @@ void KeyElection::write_keys() {
         send_request(Kind::kTake);
         return;
     }
-    // The id must be positive, and 0 would let the control plane choose one.
+    // Choose a random positive id. The lowest bit is set because the id 0 would ask the control
+    // plane to choose.
     lease_ = static_cast<LeaseId>(random_.next() >> 1) | 1;
     send_request(Kind::kGrant);
 }
@@ -219,8 +224,9 @@ void KeyElection::win(Token token) {
 
 void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
-    // The next round finds out whether a kTake took effect. If that round fails too, the lease must end.
-    // Otherwise renewals whose responses are lost would keep `leader` for a process that never leads.
+    // A failed kTake may still have taken effect, so keep the lease and let the next round find out. After
+    // any other failure, a candidate gives up its lease. Otherwise, if its renewals arrived but their
+    // responses were lost, it would hold the key `leader` without ever leading.
     if (!own_term_ && step_ != Step::kTaking) drop_lease();
     back_off();
 }
@@ -245,10 +251,11 @@ void KeyElection::set_takeover_delay(Duration takeover_delay, Instant now) {
 
 void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId lease, Instant now) {
     now_ = now;
-    // The token is noted now, because the control plane may lose its data before the next read.
+    // Remember the token now, because the control plane may lose its data before the next read.
     if (leader) tokens_.observe(leader->token);
     if (own_term_) {
-        // Either the event is stale or someone has deleted the key. Renew immediately to find out which.
+        // If the event contradicts this process's leadership, either the event is stale or someone has
+        // deleted the key. Start a round immediately to find out which.
         if (!leader || lease != lease_) next_round_at_ = now;
         return;
     }

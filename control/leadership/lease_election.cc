@@ -97,8 +97,8 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
     out.token = record_.token;
     if (!settings_.new_secret.empty()) out.secret = secret_.empty() ? settings_.new_secret : secret_;
 
-    // The time always advances. A write that changed nothing would keep the version, so the other members
-    // would not see the renewal.
+    // Make sure that the time differs from the previous write. A write that changed nothing would not get a
+    // new resourceVersion, so the other members would not see the renewal.
     written_at_.unix_micros = std::max(wall.unix_micros, written_at_.unix_micros + 1);
     out.renewed = written_at_;
 
@@ -134,15 +134,15 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
 void LeaseElection::on_response(const LeaseRecord& record, Instant now) {
     advance_to(now);
     const Step step = std::exchange(step_, Step::kNone);
-    // The watch may have reported another version meanwhile. Versions have no order, so only another read
-    // tells which one is newer.
+    // If the watch reported a different version while the request was in flight, read the Lease again.
+    // Versions are opaque, so there is no other way to tell which one is newer.
     must_read_ = event_versions_.size() > event_versions_.count(record.version);
     if (step != Step::kRead) {
         failures_ = 0;
         observe(record);
         if (step == Step::kTake || step == Step::kRenew) on_claimed(step);
-        // Keep the previous expiry. This member's own write was the only change, and it must not extend the
-        // lease of a dead holder.
+        // Volunteering as the successor changed the Lease, which made observe() restart the wait for its
+        // expiry. Undo that, because this member's own write must not extend the lease of a dead holder.
         if (step == Step::kVolunteer) expires_at_ = sent_expires_at_;
     } else if (!must_read_) {
         on_read(record);
@@ -153,7 +153,8 @@ void LeaseElection::on_response(const LeaseRecord& record, Instant now) {
     }
 
     claim_in_doubt_ = false;
-    // The API server may serve reads and refuse writes, so a read alone does not end the backoff.
+    // Reset the backoff only if no write is needed next. A successful read is not enough, because the API
+    // server may serve reads but refuse writes.
     if (next_step() == Step::kRead) failures_ = 0;
     plan_next_step();
 }
@@ -163,7 +164,8 @@ void LeaseElection::on_read(const LeaseRecord& record) {
     expired_ = now_ >= expires_at_;
     if (expired_) other_leader_.reset();
 
-    // A leader finds another holder only if a person has edited the Lease, or the leader's clock stood still.
+    // End this process's term if the Lease has another holder or a higher token. That happens only if someone
+    // has edited the Lease by hand, or if this machine's clock stood still.
     const bool other_holder = !record.holder.empty() && record.holder != identity_;
     if (own_term_ && (other_holder || record.token > own_term_->token)) end_own_term(/*released=*/false);
 }
@@ -220,7 +222,7 @@ void LeaseElection::refresh(Instant now) {
     next_round_at_ = now;
 }
 
-// Stores a new version of the Lease, and restarts the wait of rule 2.
+// Stores a new version of the Lease, and restarts the wait for its expiry (rule 2 in lease_election.h).
 void LeaseElection::observe(const LeaseRecord& record) {
     if (record.uid == record_.uid && record.version == record_.version) return;
 
@@ -234,8 +236,9 @@ void LeaseElection::observe(const LeaseRecord& record) {
     informed_ = informed_ || !record.uid.empty();
     recorded_token_ = std::max(recorded_token_, record.token);
     tokens_.observe(record.token);
-    // A process that has just started may have recreated the Lease with a new secret. A known secret is
-    // replaced only from a Lease that has a holder, so the leader can restore the original.
+    // Replace a known secret only if the Lease has a holder. A Lease without a holder may have been
+    // recreated, with a new secret, by a process that has just started. The leader must keep the original
+    // secret so that it can write it back.
     if (!record.secret.empty() && (held || secret_.empty())) secret_ = record.secret;
 
     // If the Lease was deleted or emptied rather than released, its former holder is still the leader.
@@ -256,8 +259,8 @@ void LeaseElection::observe(const LeaseRecord& record) {
 
 void LeaseElection::plan_next_step() {
     if (own_term_) {
-        // If anything else has written to the Lease, renew immediately to restore the fields that the other
-        // members rely on.
+        // Renew immediately if another process has written to the Lease, in order to restore the fields that
+        // the other members rely on. Do the same if the request for a successor has changed.
         const bool current = record_.version == renewed_version_ && asked_ == wanted_;
         next_round_at_ = current && !must_read_ ? renew_at_ : now_;
     } else if (must_read_ || next_step() != Step::kRead) {
@@ -272,8 +275,8 @@ void LeaseElection::plan_next_step() {
 
 // ---- Candidacy's hooks ----
 
-// Nothing is needed here: next_step() releases a Lease that names this process while it does not lead. A
-// renewal in flight ends first, so the release uses the newest version.
+// Nothing is needed here. Once the term has ended, next_step() sees that the Lease still names this process,
+// and releases it. Any renewal in flight finishes first, so the release uses the newest version.
 void LeaseElection::own_term_ended(bool) {}
 
 }  // namespace outrider::leadership

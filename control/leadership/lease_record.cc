@@ -28,8 +28,8 @@ constexpr std::size_t kLeaseTextMax = 512;
 constexpr std::size_t kLeaseSecretMin = 32;
 constexpr std::uint64_t kLeaseSecondsMax = 3600;
 
-// The depth is bounded because writing JSON is recursive. The API server's managedFields have
-// about eight levels.
+// Limits how deeply a Lease's JSON may nest, because serializing it is recursive and could overflow the
+// stack. The API server's managedFields need about eight levels.
 constexpr int kLeaseDepthMax = 32;
 
 bool is_within_depth(const LeaseJson& value, int depth) {
@@ -112,7 +112,8 @@ std::string node_of_holder(const std::string& identity) {
 }
 
 std::string workload_of_pod(std::string pod, std::uint64_t suffixes) {
-    // Kubernetes truncates a long name, and then appends its five random characters without a dash.
+    // Kubernetes truncates a long pod name, and then appends five random characters without a dash. Insert
+    // that dash, so that the random characters count as a suffix.
     constexpr std::size_t kTruncatedSize = 58;
     constexpr std::size_t kRandomSize = 5;
     const bool truncated =

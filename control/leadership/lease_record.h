@@ -34,8 +34,8 @@ struct LeaseRecord {
     std::string host{};  // an IP address
     std::uint16_t port = 0;
 
-    // True only after a holder's own release. A Lease that a person has created, emptied or copied also has
-    // no holder, but a member may still lead.
+    // True only after a holder's own release. A Lease that was created, emptied or copied by hand also has no
+    // holder, but a member may still lead.
     bool released = false;
     std::string successor{};
     std::string secret{};

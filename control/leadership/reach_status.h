@@ -41,7 +41,7 @@ struct ReachStatus {
     MemberSet reporters{};
 
     // Names the members that this one reaches, among the possible successors and those that have stepped down
-    // (`aside`).
+    // (`ineligible`).
     MemberSet reached{};
 
     // True while this member takes no partitions, because no member reached it.

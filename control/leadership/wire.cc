@@ -110,7 +110,9 @@ bool is_proven(std::span<const std::string> secrets, std::string_view key, std::
                std::string_view record) {
     if (!record.starts_with(kBeforeProof)) return false;
     record.remove_prefix(kBeforeProof.size());
-    // An escape in the proof would make a JSON parser read the other fields differently.
+    // The proof may contain only hex digits and commas. The HMAC does not cover the proof itself, so
+    // an attacker could otherwise add a quote or backslash that changes how the record's other
+    // fields are parsed.
     const std::string_view proof = record.substr(0, record.find_first_not_of("0123456789abcdef,"));
     return share_a_proof(proof, record_proof(secrets, key, lease, record.substr(proof.size())));
 }

@@ -33,8 +33,8 @@ Envelopes::Packet Envelopes::unwrap(std::string_view datagram) {
 
 Window& Envelopes::window_of(const std::string& sender) {
     if (recent_.size() > kSendersKept) earlier_ = std::exchange(recent_, {});
-    // Moves the sender's window to recent_. If earlier_ has none, the node is empty and insert() does
-    // nothing.
+    // If the sender's replay window is in earlier_, move it to recent_. Otherwise extract() returns an empty
+    // handle, which insert() ignores.
     recent_.insert(earlier_.extract(sender));
     return recent_[sender];
 }
@@ -79,7 +79,8 @@ std::string_view Conversation::on_packet(const Envelopes::Packet& packet) {
     if (!packet.dropped.empty()) return packet.dropped;
     ++packets_received_;
     if (packet.counter != packets_received_ || message_complete_) return "malformed";
-    // The peer learns this end's id from its Hello, and must name that id from then on.
+    // The peer learns this end's id from this end's Hello. Its packets must name that id after the Hello was
+    // sent, and cannot name it before.
     if (packet.named != hello_sent_) return "malformed";
 
     if (!process_) {

@@ -184,8 +184,8 @@ std::vector<std::string> Mesh::addresses_of(std::string_view member) const {
     return out;
 }
 
-// Notices are rate-limited against amplification attacks. A Notice is larger than its Ping, which an attacker
-// can replay with a forged source address.
+// Sends a Notice (sessions.h), with a rate limit against amplification attacks. An attacker can replay a Ping
+// with a victim's address as the source, and the Notice that responds is larger than the Ping.
 void Mesh::send_notice(const uv::SocketAddress& to, std::string_view datagram) {
     if (loop_.now() - notices_since_ >= std::chrono::seconds(1)) {
         notices_since_ = loop_.now();
@@ -238,8 +238,9 @@ void Mesh::on_ack(const Sessions::Received& ack, Member& member, const uv::Socke
     }
     if (member.resolves_to(from) || member.lists(from)) member.confirmed = from;
 
-    // Limit the address lists per Ping. A different process at an outdated address responds to each list with
-    // an Ack, and the exchange would otherwise never end.
+    // Send this process's addresses to the member, but only a few times per Ping. If one of the member's
+    // addresses now belongs to a different process, that process responds to each list with another Ack,
+    // which would cause an endless exchange.
     if (member.lists_sent == kListsPerPingMax) return;
     ++member.lists_sent;
     const std::string list = sessions_.addresses(std::string(ack.from), member.own_sources);
@@ -254,8 +255,9 @@ void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketA
               name, from.text(), member.last_ack_source);
 }
 
-// A member tries each of its secrets, so a few undecryptable datagrams are normal. They can also be spoofed
-// from a member's address, so the warning is rate-limited.
+// Warns if several datagrams in a row from a member cannot be decrypted. A few such datagrams are normal,
+// because a member tries each of its secrets. The warning is rate-limited, because an attacker can forge the
+// member's source address.
 void Mesh::watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted) {
     constexpr unsigned kUndecryptedMin = 4;
     for (auto& [name, member] : members_) {

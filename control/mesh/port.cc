@@ -147,7 +147,8 @@ Port::Connection& Port::add_connection(Done done, Duration timeout) {
     };
     if (std::count_if(connections_.begin(), connections_.end(), same_direction) >=
         std::ptrdiff_t{kConnectionsMax}) {
-        // Among equal connections min_element() finds the first, which is the oldest.
+        // Evict a connection of the same direction, preferably one whose peer has not authenticated with a
+        // Hello. Among equal candidates, min_element() returns the first, which is the oldest.
         const auto evicted_before = [&](const Connection* a, const Connection* b) {
             return std::pair(!same_direction(a), a->hello_received()) <
                    std::pair(!same_direction(b), b->hello_received());
@@ -160,7 +161,7 @@ Port::Connection& Port::add_connection(Done done, Duration timeout) {
 
 void Port::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
     const Envelopes::Packet packet = envelopes_.unwrap(datagram);
-    // Any host can send such datagrams, so the warning is rate-limited.
+    // Rate-limit the warning, because any host can send datagrams that cannot be decrypted.
     if (packet.dropped == kNotDecrypted && key_log_.allows(loop_.now())) {
         log_warning(
             "gossip: cannot decrypt a datagram from {}; check that gossip.keys matches on both sidecars",

@@ -88,7 +88,8 @@ std::optional<std::string> Sessions::notice_for(std::size_t secret, const Opened
     return seal_next(secret, datagram.sender, Kind::kNotice, body + notice_);
 }
 
-// Rejects a replayed Notice, which would otherwise make its sender appear to be still running.
+// Accepts a Notice only if it echoes a newer counter of this process than the previous Notice did. A replayed
+// Notice would otherwise make its sender appear to be still running.
 Sessions::Received Sessions::on_notice(std::string_view body) {
     if (body.size() < kNumberSize) return {.dropped = "malformed"};
     const std::uint64_t counter = read_number(body.substr(0, kNumberSize));
@@ -109,7 +110,8 @@ Sessions::Received Sessions::on_ack(std::size_t secret, const Opened& datagram, 
         return {.dropped = "not_a_member", .notice_reply = notice_for(secret, datagram)};
     Session& session = found->second;
     if (acked_counter <= session.acked) {
-        // A member with two addresses acknowledges the same Ping twice. The faster address wins.
+        // The Ack is not new. A member with two addresses acknowledges the same Ping twice, so a repeated Ack
+        // from the member's current process is ignored without counting as dropped.
         return {.dropped = datagram.sender == session.id ? "" : "outdated"};
     }
     session.acked = acked_counter;

@@ -14,7 +14,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// Work at the end of a turn may cause more work. After this many passes, the rest waits for the next turn.
+// The work at the end of an event loop iteration (a turn) may cause more such work. After this many passes,
+// the rest waits for the next turn.
 constexpr unsigned kTurnEndPassesMax = 16;
 
 store::Limits limits_of(const config::ControlSettings& settings) {
@@ -56,7 +57,8 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
     is_member_ = state.snapshot.configuration->find(identity_.node) != nullptr;
     if (needs_bootstrap(identity_, state)) bootstrap_.emplace(*identity_.founders, identity_.node);
 
-    // A sole voter need not wait for a leader. Its core starts in the past, so the election is due at once.
+    // A sole voter need not wait for an election timeout. Give its Raft core a start time in the past, so
+    // that the election is due at once.
     const bool alone = newest_members->voters() == 1 && newest_members->voter(identity_.node);
     const Instant begin = alone ? loop_.now() - 4 * settings_.election_timeout : loop_.now();
     core_ = std::make_unique<raft::Core>(raft::Start{.id = identity_.node,
@@ -132,7 +134,8 @@ void Node::carry_out(raft::Effects effects) {
         on_readable(read.context, read.index);
 }
 
-// Sends a Raft message, or drops it if the peer is not connected or the chunk's snapshot is gone.
+// Sends a Raft message. Drops it if the peer is not connected, or if it is a chunk of a snapshot that can no
+// longer be read.
 void Node::send_raft_message(raft::Message message) {
     if (!peers_->connected(message.to)) return;
     if (auto* chunk = std::get_if<raft::SnapshotChunk>(&message.body)) {
@@ -286,8 +289,9 @@ void Node::on_peer_connected(raft::NodeId) {
     unpark();
 }
 
-// Requests to this peer may be lost, so reads and lease requests are retried. A command's outcome is known
-// once it is applied or another leader starts.
+// If the lost peer is the leader, requests to it may have been lost too, so retry reads and lease requests.
+// Commands are not retried, because they could be applied twice. They wait until they are applied, a new
+// leader takes over, or they time out.
 void Node::on_peer_lost(raft::NodeId peer, bool reconnected) {
     contact_tracker_.on_peer_lost(peer);
     if (closed_ || peer != core_->leader()) return;
@@ -322,10 +326,12 @@ void Node::maybe_finish_bootstrap() {
     schedule_turn();
 }
 
-// Stops a node without data that meets an established cluster with another id. That cluster was most likely
-// restored from a backup or founded with other members, and this node has lost its data.
+// Stops this node if it has no data and a peer belongs to a running cluster with a different id. Most likely,
+// this node has lost its data, and the cluster's id differs from the one that the settings yield because the
+// cluster was restored from a backup or began with other members.
 void Node::on_other_cluster(raft::NodeId peer, const std::string& reason) {
-    // A restored node has data, and may meet a node of the cluster that the restore has replaced.
+    // A node that was restored from a backup keeps running. The peer may just belong to the old cluster that
+    // the restore replaces.
     if (!bootstrap_ || store_->applied_index() != 0) return;
     const std::string address = parse_member_address(members().find(peer)->address).peer;
     fail(fmt::format("this node has no data, and the node at {} belongs to a different cluster: {} If this "
@@ -339,9 +345,10 @@ void Node::save_known_logs(const KnownLogs& logs, std::function<void()> done) {
     storage_->save_known_logs(logs, std::move(done));
 }
 
-// The joining node has no data, so it is given an id only if it is a committed learner. A voter without its
-// data could vote twice and lose entries that it had acknowledged. A learner that was previously seen with
-// data is refused too, because its acknowledgments may count after a promotion.
+// Responds to a node without data that asks for its member id. The node gets an id only if its address
+// belongs to a learner in the committed configuration. A voter is refused, because without its data it could
+// vote twice and lose entries that it had acknowledged. A learner that once had data is refused too, because
+// its earlier acknowledgments could count after a promotion.
 void Node::on_join_ask(const proto::JoinAsk& ask, proto::JoinTell& tell) {
     const raft::ConfigurationRef committed = core_->log().configuration_at(core_->commit_index());
     tell.set_cluster_id(identity_.cluster_id);

@@ -50,7 +50,7 @@ void Node::apply(std::vector<raft::Entry>& entries) {
     consider_snapshot();
 }
 
-// Applies one command, and completes its request if that waits at this node.
+// Applies one command. If the command came from a client of this node, this also responds to that client.
 void Node::apply_command(raft::Entry& entry) {
     std::optional<RequestTable::Entry> waiting;
     if (entry.command.client == client_id_ && entry.command.sequence != 0)
@@ -68,12 +68,13 @@ void Node::apply_command(raft::Entry& entry) {
     }
     const store::Command& command = waiting ? waiting->command : decoded;
 
-    // Serve slightly lagging watchers before their history is compacted.
+    // Deliver pending watch events before a compaction, which would otherwise cancel the watches that
+    // lag only slightly.
     if (std::holds_alternative<store::CompactRequest>(command.request)) deliver_watch_events();
     const store::Store::Applied applied = store_->apply(entry.index.value, command);
     hub_.applied(applied.events);
-    // Skip replayed responses, because they are stale: a granted lease may be gone by now, and a revoked
-    // lease may have been granted again.
+    // Do not update the lease clock for a retried command whose stored response was replayed. That response
+    // is stale: a granted lease may be gone by now, and a revoked lease may have been granted again.
     if (lease_clock_running_ && !applied.replayed) update_lease_clock(command, applied.response);
     if (waiting) waiting->request->on_applied(applied.response);
 }
@@ -81,7 +82,8 @@ void Node::apply_command(raft::Entry& entry) {
 void Node::update_lease_clock(const store::Command& command, const store::Response& response) {
     if (response.status != store::Status::kOk) return;
     if (const auto* revoke = std::get_if<store::LeaseRevokeRequest>(&command.request)) {
-        // The store ignores a stale expiry of an id that was granted again. The new lease keeps its deadline.
+        // Drop the deadline only if the lease is really gone. The store ignores a late expiry if the same id
+        // has been granted again, and that new lease must keep its deadline.
         if (store_->leases().find(revoke->id) == nullptr) lease_clock_.revoked(revoke->id);
     } else if (const auto* grant = std::get_if<store::LeaseGrantResponse>(&response.body)) {
         lease_clock_.granted(lease_time(), grant->id, grant->ttl_seconds);
@@ -104,8 +106,8 @@ void Node::refuse_sent_before(raft::Term term) {
 }
 
 void Node::apply_configuration(const raft::Entry& entry) {
-    // Complete the request now. A new leader's no-op entry may follow in this batch, and applying it would
-    // fail the request.
+    // Complete the request for this membership change now. A new leader's no-op entry may follow in the same
+    // batch, and applying that entry would fail the request.
     complete_member_changes();
 
     const bool member = entry.configuration->find(identity_.node) != nullptr;
@@ -118,7 +120,8 @@ void Node::apply_configuration(const raft::Entry& entry) {
 
 void Node::deliver_watch_events() {
     if (sink_ == nullptr) return;
-    // A lagging watcher requeues itself, so the bound lets other watchers and the loop run in between.
+    // Limit the deliveries per call. A lagging watcher queues itself again after each batch, so it could
+    // otherwise block the event loop until it had caught up.
     for (std::size_t left = hub_.size() + 1; left > 0; --left) {
         const auto id = hub_.next_ready();
         if (!id) return;
@@ -133,8 +136,9 @@ void Node::notify_watch_progress() {
     schedule_turn();
 }
 
-// Returns the time for the lease clock, after compensating for any stall of this process. Otherwise a frozen
-// machine would end every registration and every leadership at once.
+// Returns the current time for the lease clock. If this process was stalled, it first extends all leases by
+// the length of the stall. Clients could not renew during that time, so every sidecar's registration and
+// every leader's lease might otherwise expire at once.
 Instant Node::lease_time() {
     const Duration extension =
         lease_clock_.compensate_stall(loop_.now(), kStallThreshold + settings_.heartbeat);
@@ -242,9 +246,9 @@ void Node::on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::S
     is_member_ = meta.configuration->find(identity_.node) != nullptr;
     if (meta.index >= core_->log().configuration_index()) peers_->forget_others(*meta.configuration);
 
-    // The snapshot may or may not contain the requests in flight. Even a request's log index proves nothing,
-    // because another leader may have overwritten that entry. Passing the next term ends the requests of the
-    // current term too.
+    // Fail the requests in flight with an unknown outcome, because the snapshot may or may not include them.
+    // Even a request's log index proves nothing, because another leader may have overwritten that entry. The
+    // argument is the next term, so that requests of the current term are included.
     refuse_sent_before(raft::Term{core_->term().value + 1});
     complete_reads();
     schedule_turn();

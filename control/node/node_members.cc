@@ -8,8 +8,8 @@
 namespace outrider::node {
 namespace {
 
-// The refusal for a kind of change that only a newer version supports. The peer protocol has no code for this
-// case, so this reuses a code that followers do not retry.
+// The refusal for a kind of membership change that this version does not know. The peer protocol has no code
+// for that case. kTooManyMembers is used instead, because the follower does not retry it.
 constexpr raft::Refusal kUnsupportedChange = raft::Refusal::kTooManyMembers;
 
 // Raft stores only an address for each member, so the promotion flag is encoded in that string
@@ -97,9 +97,10 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
     schedule_turn();
 }
 
-// A removed node receives no more entries, not even its removal. So the leader answers any Raft message
-// from a non-member with a MemberTell of sequence 0. The term keeps a stale leader from evicting a node
-// that was added later.
+// Tells `from` that it was removed, if it is not a member. A removed node receives no more log entries, not
+// even the entry that removes it. The leader therefore responds to any Raft message from a non-member with a
+// MemberTell whose sequence is 0. The message includes the term, so that a newly added node can ignore a
+// stale leader that does not know about it.
 void Node::tell_if_removed(raft::NodeId from) {
     const bool is_committed = core_->log().configuration_index() <= core_->commit_index();
     if (!leads() || !is_committed || members().find(from) != nullptr) return;
@@ -117,7 +118,7 @@ void Node::on_removed() {
     log_warning("this node was removed from the cluster");
     retired_ = true;
 
-    // This node may never apply its own removal, so requests for that removal complete now.
+    // Complete any request to remove this node now, because the node may never receive and apply that entry.
     for (const std::uint64_t sequence : requests_.of_kind(Kind::kMembers)) {
         const RequestTable::Entry* entry = requests_.find(sequence);
         if (entry == nullptr || entry->change.kind != raft::ChangeMembership::Kind::kRemove) continue;
@@ -125,7 +126,8 @@ void Node::on_removed() {
         requests_.take(sequence)->request->on_members(raft::Refusal::kNone);
     }
 
-    // A leader that removed itself must still notify its peers and respond to its clients.
+    // Stop only after a delay. A leader that removed itself must still notify its peers and respond
+    // to its clients.
     loop_.schedule(removal_timer_, settings_.election_timeout);
 }
 

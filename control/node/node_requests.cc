@@ -76,7 +76,8 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
         return;
     }
     if (!requests_.enter_window(entry)) {
-        // The request is tried again in the next turn, which each applied command schedules.
+        // Too many bytes of commands are in flight. Try again in the next turn. Applying one of those
+        // commands schedules a turn, so the request cannot get stuck.
         queue_.push_back(sequence);
         return;
     }
@@ -214,7 +215,8 @@ void Node::begin_reads() {
     step(raft::BeginRead{context});
 }
 
-// Retries the reads whose last request is at least `age` old, at the end of a turn that has a leader.
+// Queues the reads for a retry if their last ReadIndex request is at least `age` old. They are sent at the
+// end of a turn, once a leader is known.
 void Node::retry_reads(Duration age) {
     const auto is_plain_read = [this](const ReadItem& item) {
         const RequestTable::Entry* entry =
@@ -240,13 +242,14 @@ void Node::on_readable(std::uint64_t context, raft::LogIndex index) {
 }
 
 void Node::on_read_refused(std::uint64_t context) {
-    // The retry is deferred, because the refusing leader may not know yet that it is deposed.
+    // Do not retry immediately. The node that refused may have been deposed without knowing it yet, so it
+    // would just refuse again.
     for (const ReadItem& item : reads_.refused(context)) {
         if (item.from == raft::kNoNode) {
             parked_.push_back(item.sequence);
         } else {
-            // Make the follower retry. Even if this node is the leader, its lease clock is valid only after a
-            // round has confirmed its leadership.
+            // This is a follower's lease request, so tell the follower to retry. This node may respond from
+            // its lease clock only after a round of heartbeats has confirmed that it still leads.
             send_lease_response(item, std::nullopt);
         }
     }
@@ -347,7 +350,7 @@ void Node::on_housekeeping() {
     }
     requests_.next_deadline();  // drops deadlines of finished requests
 
-    // A message to or from the leader may have been lost.
+    // Retry overdue reads, because a message to or from the leader may have been lost.
     if (!leads()) retry_reads(settings_.election_timeout);
     check_disk();
     promote_caught_up_learner();

@@ -1,7 +1,7 @@
 // Drives garbage collection and the "walks", which scan the whole store for a hash, a backup or a snapshot.
-// Each advances in small steps, so that requests and heartbeats are not delayed for long. A walk pauses
-// garbage collection, and a snapshot needs a fully collected store, so new walks wait until collection has
-// finished.
+// All of this work advances in small steps, so that it does not delay requests and heartbeats for long. New
+// walks start only after garbage collection has finished, for two reasons: a running walk pauses the
+// collection, and a snapshot must not contain garbage.
 #include <utility>
 
 #include "control/node/node.h"
@@ -25,8 +25,8 @@ void Node::hash(StateHasher::Done done) {
 }
 
 bool Node::backup(NodeStorage::OnBackup done) {
-    // A node that has just started does not know which entries of its log are committed: it may have applied
-    // none yet.
+    // Refuse the backup if it could be missing committed entries. After a restart, a node does not apply its
+    // log until a leader tells it which entries are committed.
     if (!leader_known_ && core_->log().last_index() > core_->applied_index()) {
         done(/*file=*/nullptr, /*bytes=*/0,
              "this node has not heard from a leader since it started, so it cannot know how much of its log "
@@ -45,7 +45,8 @@ bool Node::backup(NodeStorage::OnBackup done) {
 bool Node::advance_walks() {
     if (store_->collecting()) store_->collect(kRecordsCollectedPerTurn);
     if (!store_->collecting()) {
-        // A backup goes first, because under heavy writes the node's own snapshot is always due.
+        // Start a waiting backup before a snapshot. Only one of them can run at a time, and under heavy
+        // writes a snapshot is always due, so the backup would never get its turn.
         if (backup_waiting_ && !storage_->saving())
             storage_->save_backup(*store_, applied_meta(), std::exchange(backup_waiting_, nullptr));
         consider_snapshot();

@@ -194,7 +194,8 @@ class ServiceList {
   private:
     void add(const Fleet::Service& service, bool open) {
         const std::vector<SharedProblem> problems = shared_problems(service);
-        // The id changes with the state, so the script opens a service that begins to fail.
+        // The element's id includes the severity. When a service begins to fail, the page's refresh script
+        // therefore sees a new element, which is expanded even if the old one was collapsed.
         out_ += fmt::format(
             R"(<details id="{0}:{1}"{2}><summary><span>{1}</span><span class="dot {3}">{4}</span>)"
             R"(<span class="wide">{5} of {6}</span><span class="wide">{7}</span></summary><div class="inside">)",
@@ -215,8 +216,8 @@ class ServiceList {
         out_ += "</div></details>\n";
     }
 
-    // Adds a table of the first sidecars, and a folded table of further ones. `rest` keeps those that
-    // do not fit.
+    // Adds a table of the first sidecars, and a collapsed table of further ones. On return, `rest` holds the
+    // sidecars that did not fit.
     void add_tables(std::span<const Fleet::Sidecar>& rest) {
         std::string rows;
         for (std::size_t i = 0; i < kRowsOpenMax && !rest.empty(); ++i) {

@@ -16,7 +16,8 @@ bool is_for_foreign_page(const RequestOrigin& request) {
             if (value != "same-origin" && value != "none") return true;
             browser = true;
         } else if (iequals(name, "User-Agent") && value.starts_with("Mozilla/")) {
-            // Uptime monitors and PowerShell also send a User-Agent that starts with Mozilla.
+            // Such a User-Agent usually means a browser. Uptime monitors and PowerShell send one too, so
+            // health probes and PowerShell are exempt.
             browser |= !request.probe && value.find("PowerShell/") == std::string_view::npos;
         }
     }

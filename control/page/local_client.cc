@@ -8,8 +8,8 @@ namespace outrider::page {
 
 namespace {
 
-// Istio's sidecar passes on the connections of other pods from this address. It does not always add a
-// forwarding header, so only the address reveals it.
+// Istio's sidecar forwards connections from other pods with this loopback address as their source. It does
+// not always add a forwarding header, so only the address shows that the client is remote.
 constexpr std::string_view kIstioInbound = "127.0.0.6";
 
 constexpr std::string_view kProxyFields[] = {

@@ -130,12 +130,14 @@ bool Core::check_term(const Message& message) {
     }
     if (message.term == hard_state_.term) return true;
 
-    // The leader must learn of the higher term, because this node may be unable to start an election.
+    // Tell a stale leader about the higher term. It might not find out otherwise, because this node may be
+    // unable to start an election.
     if (from_leader) send(message.from, StaleTerm{});
     if (vote != nullptr)
         send(message.from, VoteResponse{.pre = false, .granted = false, .asked = message.term});
 
-    // A read index stays valid in later terms, and a node in an older term may grant a pre-vote.
+    // Drop messages from older terms, with two exceptions. A ReadResponse stays valid in later terms, and a
+    // pre-vote may be granted by a node that is still in an older term.
     const auto* response = std::get_if<VoteResponse>(&message.body);
     const bool is_pre_vote = response != nullptr && response->pre;
     return std::holds_alternative<ReadResponse>(message.body) || is_pre_vote;
@@ -160,8 +162,8 @@ void Core::become_follower(Term term, NodeId leader) {
     reset_election_deadline();
 }
 
-// A voter may campaign until its removal is known to be committed, because a majority may need its log
-// (thesis 4.2.2, figure 4.6). A removed voter does not count its own vote.
+// A removed voter may still campaign until it knows that its removal is committed. It may be the only node
+// whose log is complete enough to win (thesis 4.2.2, figure 4.6). It does not count its own vote.
 bool Core::may_campaign() const {
     return voter() || (log_.configuration_index() > commit_ && log_.previous_configuration()->voter(id_));
 }
@@ -175,7 +177,8 @@ void Core::update_role() {
     }
 }
 
-// The random part of the deadline grows with each leaderless term, because some voters may have slow disks.
+// The random part of the deadline grows with each term that elects no leader. Campaigns then become rarer,
+// which gives voters with slow disks time to respond (see election.cc).
 void Core::reset_election_deadline() {
     const std::uint64_t leaderless_terms = hard_state_.term.value - last_term_with_leader_.value;
     const auto spread = static_cast<std::int64_t>(std::clamp<std::uint64_t>(leaderless_terms, 1, kSpreadMax));
@@ -221,8 +224,9 @@ void Core::on(const Persisted& persisted) {
         // starts now.
         if (leader_ == kNoNode) reset_election_deadline();
         if (role_ == Role::kCandidate) {
-            // Other votes may take as long to persist as this one. The wait is bounded, because a local stall
-            // says little about the peers.
+            // Extend the deadline by the time that this node's vote took to persist, because the other
+            // voters' disks may be just as slow. The extension is capped, because a long stall of this disk
+            // says little about theirs.
             const auto wait_max = static_cast<std::int64_t>(kSpreadMax) * options_.election_timeout;
             election_deadline_ += std::min<Duration>(now_ - hard_state_begun_, wait_max);
             votes_.push_back(id_);
@@ -243,8 +247,9 @@ void Core::on(const Compact& compact) {
     log_.compact(compact.snapshot, compact.first_kept);
 }
 
-// Campaigns after a short delay, because a voter that heard from the leader more recently refuses to vote
-// until its own timeout ends. Jitter keeps two followers from campaigning at the same time.
+// Brings the next campaign forward, because the connection to the leader has ended. Voters refuse to vote for
+// an election timeout after they last heard from the leader, so the campaign still waits for that time and a
+// small margin. Jitter keeps two followers from campaigning at the same time.
 void Core::on(const LeaderGone& gone) {
     if (role_ != Role::kFollower || gone.leader == kNoNode || gone.leader != leader_) return;
 

@@ -1,6 +1,7 @@
 // Implements elections (thesis 3.4), with pre-vote (9.6), leader stickiness (4.2.3) and transfer (3.10).
 //
-// If a sync takes longer than an election timeout, every vote arrives late. A leader is still elected:
+// If a disk sync takes longer than an election timeout, every vote arrives late. These rules ensure that a
+// leader is still elected:
 //   * A node does not campaign while its term or vote is being persisted (hard_state_pending), because its
 //     requests would wait for the disk too.
 //   * A candidate extends its deadline by the time that its own vote took to persist.
@@ -71,9 +72,10 @@ void Core::count_votes() {
     }
 }
 
-// Returns whether votes of this term can still elect this node. That holds for a pre-candidate too: its
-// voters cannot vote twice in this term, and its term and log are unchanged. Changing either takes a higher
-// term or a leader of this term, and both end the campaign (become_follower).
+// Returns whether votes of the current term can still elect this node. They can even after the candidate has
+// timed out and begun a pre-vote for the next term. This is safe because a pre-vote changes neither the
+// node's term nor its log, and no voter votes twice in a term. Any event that does change the term or the log
+// also discards the votes.
 bool Core::has_open_candidacy() const {
     return role_ == Role::kCandidate || (role_ == Role::kPreCandidate && !votes_.empty());
 }

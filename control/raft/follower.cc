@@ -112,7 +112,9 @@ void Core::on_body(const Message& message, const SnapshotChunk& chunk) {
         matched_ = std::max(matched_, std::max(index, commit_));
         advance_commit(index);
         send_append_response(/*allow_partial=*/false);
-        // The write is still pending. Respond now, so that the leader does not assume its snapshot is gone.
+        // The acknowledgment has to wait for the disk. Send a SnapshotResponse in the meantime. Without any
+        // response, the leader would assume that the chunk was not delivered, and might restart the transfer
+        // (resend_chunk).
         if (response_owed_) send(message.from, SnapshotResponse{index, chunk.offset});
         return;
     }

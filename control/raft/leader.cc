@@ -107,9 +107,10 @@ void Core::send_chunk(Progress& peer) {
     send(peer.id(), SnapshotChunk{.meta = peer.snapshot()->meta, .offset = peer.snapshot()->offset});
 }
 
-// Sends a chunk again, after that chunk or its response was lost. Switching to a newer snapshot restarts at
-// offset 0, so a slow transfer might never finish. The leader therefore switches only when a resent chunk
-// gets no response either, which suggests that the shell has deleted the old snapshot.
+// Sends a chunk again, after that chunk or its response was lost. If a resent chunk gets no response
+// either, the caller has probably deleted the snapshot's file, so the leader switches to a newer snapshot
+// if it has one. It does not switch sooner, because each switch restarts at offset 0, and a slow transfer
+// might never finish.
 void Core::resend_chunk(Progress& peer) {
     Progress::Transfer& transfer = *peer.snapshot();
     if (transfer.resent && transfer.meta.index < log_.snapshot().index) {
@@ -139,7 +140,8 @@ void Core::broadcast_heartbeat() {
     complete_confirmed_reads();
 }
 
-// An entry of this term is committed once a majority has persisted it. Earlier entries follow (3.6.2).
+// Commits an entry of the current term once a majority has persisted it. Entries of earlier terms are
+// committed only together with such an entry (thesis 3.6.2).
 void Core::maybe_commit() {
     Quorum quorum(majority());
     if (voter()) quorum.add(log_.durable_index().value);
@@ -183,7 +185,8 @@ void Core::on_body(const Message& message, const AppendResponse& response) {
     from->note_contact(now_);
 
     if (response.rejected) {
-        // The peer's log cannot match this log at any entry that comes after the hint or has a later term.
+        // Skip back to the last entry that could match the peer's log. No entry after hint_index can match,
+        // and neither can an entry with a later term than hint_term.
         const LogIndex guess = log_.last_with_term_at_most(response.hint_index, response.hint_term);
         if (from->rejected(response.index, guess)) send_appends(*from, /*send_if_empty=*/true);
         return;

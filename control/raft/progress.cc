@@ -51,8 +51,9 @@ bool Progress::accepted(LogIndex match, LogIndex base) {
 
 bool Progress::rejected(LogIndex rejected, LogIndex match_hint) {
     if (state_ == State::kSnapshot) return false;
-    // The response is stale, or the peer has lost acknowledged entries, which cannot be repaired. The retry
-    // waits for a heartbeat (resume), because immediate retries would spin at network speed.
+    // Ignore the rejection of an index that the peer has already acknowledged. Either the response is stale,
+    // or the peer has lost entries, which cannot be repaired. Any retry waits for the next heartbeat (see
+    // resume()), because immediate retries would be rejected again in a tight loop.
     if (rejected <= match_) return false;
 
     if (state_ == State::kReplicate) {

@@ -37,7 +37,8 @@ Refusal Core::refusal(const ChangeMembership& change) const {
     if (role_ != Role::kLeader) return Refusal::kNotLeader;
     if (transfer_) return Refusal::kTransferring;
     if (log_.configuration_index() > commit_) return Refusal::kChangeInProgress;
-    // Until this leader has committed in its term, an earlier leader's uncommitted change may still win.
+    // Wait until this leader has committed an entry in its own term. Before that, an earlier leader's
+    // uncommitted membership change could still take effect, and conflict with this change.
     if (!committed_in_term()) return Refusal::kNotReady;
 
     const Member* member = configuration().find(change.node);
@@ -118,8 +119,8 @@ void Core::try_transfer() {
     send(transfer_->to, TimeoutNow{});
 }
 
-// The leader's own removal is committed (4.2.2). The most up-to-date voter takes over, which saves an
-// election timeout.
+// Steps down after the leader's own removal has been committed (thesis 4.2.2). The most up-to-date voter is
+// told to campaign at once, so that the cluster need not wait for an election timeout.
 void Core::step_down_after_removal() {
     const Progress* best = nullptr;
     for (const Progress& peer : peers_) {

@@ -18,10 +18,11 @@ constexpr double kMoreRejections = 0.05;
 constexpr double kClearlyMore = 0.15;
 constexpr double kFarMore = 0.5;
 
-// Canaries starve if they get less than this share of the expected requests.
+// Canaries count as starved of traffic if they get less than this share of the expected requests.
 constexpr double kStarved = 0.2;
 
-// A low-traffic canary needs this many bad requests before they count toward its streak.
+// A canary with few requests needs this many bad ones before it counts as worse than the
+// baseline (see kStreak).
 constexpr double kFailuresMin = 3;
 
 // The minimum number of requests for a meaningful baseline.
@@ -30,10 +31,10 @@ constexpr double kComparisonMin = 10;
 // A canary is bad once it has been worse than the baseline this many times in a row.
 constexpr unsigned kStreak = 3;
 
-// A round waits this long for late reports.
+// A round, which evaluates one new report from each sidecar, waits this long for late reports.
 constexpr Duration kLateReportTimeout = 1s;
 
-// The maximum number of distinct failures and alerts that the judge remembers.
+// The maximum number of distinct failures and alerts that the analysis remembers.
 constexpr std::size_t kKindsMax = 1000;
 
 constexpr double kMillisPerMinute = 60'000;
@@ -42,8 +43,9 @@ double rise(std::uint64_t from, std::uint64_t to) {
     return to > from ? static_cast<double>(to - from) : 0;
 }
 
-// If a service always fails a tenth of its requests, two samples can differ by several percentage points by
-// chance. The difference must therefore also exceed two standard deviations.
+// Returns whether the share of bad requests in `own` exceeds that in `other` by `margin`, and also by two
+// standard deviations. The second condition rules out chance: if a service always fails a tenth of its
+// requests, two samples can easily differ by several percentage points.
 bool fails_more(const Sample& own, const Sample& other, double margin) {
     if (own.bad < 2) return false;
     const double variance = other.share() * (1 - other.share());
@@ -64,8 +66,9 @@ bool only_redirects(const Tally& own, const Sample& other) {
            1 - other.share() >= kStarved && successes < kStarved * (1 - other.share());
 }
 
-// On a sidecar with guarded traffic, a few other requests are too small a sample to judge the whole sidecar.
-// RouteAnalysis still evaluates them.
+// Returns whether the sidecar has enough requests on routes without a leader_guard to be evaluated as a
+// whole. If it also has guarded traffic, a handful of unguarded requests would not represent it.
+// RouteAnalysis still evaluates those requests.
 bool has_unguarded_traffic(const Counts& counts) {
     if (counts.guarded.requests == 0) return counts.all.requests != 0;
     return (counts.all - counts.guarded).requests >= CanaryAnalysis::kRequestsMin;
@@ -159,9 +162,9 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::conclude() {
     return result_;
 }
 
-// Returns the median of the non-canary sidecars, over their last window or the whole canary phase. If all
-// clients stick to the canaries, only the canaries' own history shows the usual outcomes, so that history is
-// added.
+// Returns the baseline for the canaries: the median of the other sidecars, over their last reporting interval
+// or over the whole canary phase. If those sidecars have had too few requests, for example because all
+// clients stick to the canaries, the canaries' own history is added.
 CanaryAnalysis::Samples CanaryAnalysis::baseline(bool last_window) const {
     Samples out;
     for (const Level level : kLevels) {
@@ -180,9 +183,10 @@ CanaryAnalysis::Samples CanaryAnalysis::baseline(bool last_window) const {
     return out;
 }
 
-// Without requests to compare with, the judge cannot know how many 404s are normal. If most of the other
-// sidecars are also not ready, the service is down and its load balancer sends no traffic. The new version
-// may be the fix, so it passes unless it fails most requests.
+// Returns by how much a canary must exceed the baseline `usual` to count as worse. If the baseline has too
+// few requests, the normal rate of rejections such as 404 is unknown, so their margin is wide. If most of the
+// other sidecars are also unready, the margin for failures is wide too. The service is then presumably down,
+// and the new version may be the fix, so it passes unless it fails most requests.
 CanaryAnalysis::Margins CanaryAnalysis::margins_for(const Sample& usual) const {
     if (usual.requests >= kComparisonMin) return {.failures = kMoreErrors, .rejections = kMoreRejections};
 
@@ -197,9 +201,9 @@ CanaryAnalysis::Margins CanaryAnalysis::margins_for(const Sample& usual) const {
     return {.failures = 2 * unready > others ? kFarMore : kMoreErrors, .rejections = kFarMore};
 }
 
-// Returns whether the canary looks worse than the baseline. Small samples, such as ten successes or a single
-// failure, are inconclusive, so a low-traffic canary's windows are added up before they count toward its
-// streak.
+// Returns whether the canary looks worse than the baseline, and updates its streak of worse results. Small
+// samples, such as ten successes or a single failure, are inconclusive. The reports of a low-traffic canary
+// are therefore added up until they are large enough to extend or end the streak.
 bool CanaryAnalysis::compare(Reporter& canary, const Margins& margins) {
     const Sample own = sample_of(canary.unanalyzed, kRejections);
     const bool more = fails_more(sample_of(canary.unanalyzed, kFailures),
@@ -269,8 +273,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_requests() {
             "the canaries redirect nearly all requests, perhaps in a loop; if that is intended, use --now";
         return CanaryResult::kBad;
     }
-    // A single canary gets a fourth report before it fails, because in 1 of 200 healthy canary phases it sees
-    // three error bursts in a row.
+    // If only one canary has traffic and it is not clearly worse, wait for a fourth bad report. With a
+    // healthy version, a single canary sees three error bursts in a row in 1 of 200 canary phases.
     const bool doubtful = busy == 1 && longest == kStreak &&
                           sample_of(tried, kRejections).share() - lately[kRejections].share() < kClearlyMore;
     if (canaries_.all.requests >= kRequestsMin && 2 * bad > busy && !doubtful)
@@ -279,9 +283,10 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_requests() {
     return 2 * worse > busy ? CanaryResult::kSuspect : CanaryResult::kGood;
 }
 
-// Alerts reveal problems that requests do not exercise, such as a follower's path to its own service. An
-// alert must last for two reports, because the other sidecars may notice a common cause slightly later. An
-// old alert excuses a canary only if most of the other sidecars have it.
+// Fails the canary phase if only the canaries have a new alert. Alerts reveal problems that requests do not,
+// such as a follower that cannot reach its own service. The alert must last for two reports, because the
+// other sidecars may notice a shared cause slightly later. An alert that the other sidecars had before the
+// canary phase excuses the canary only if most of them have it.
 CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_alerts() {
     std::map<AlertId, unsigned> old;
     unsigned others = 0;
@@ -314,16 +319,17 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_alerts() {
     return result;
 }
 
-// Checks whether the canaries' traffic has dropped. One quiet window may be chance, so a bad result needs
-// two, and a shortfall of kRequestsMin requests. On the other sidecars only successes count: clients retry
-// failed requests, so a version that fixes a broken service may well reduce the canaries' traffic.
+// Fails the canary phase if traffic to the canaries has collapsed while the other sidecars still get theirs.
+// One quiet report may be chance, so the drop must last for two or more reports, in which at least
+// kRequestsMin requests were expected. On the other sidecars, only successful requests count. Clients retry
+// failed requests, so a canary whose version fixes a broken service may rightly get far less traffic.
 CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_traffic(Instant now) {
     struct Flow {
         double requests = 0, expected = 0;
     } tried, elsewhere;
     for (const auto& [name, reporter] : reporters_) {
-        // A leader stops getting requests when it loses leadership, which is not caused by the config
-        // version.
+        // Skip a canary that may have lost leadership during the canary phase. Its traffic would drop for a
+        // reason that is unrelated to the config version.
         const Counts& counts = reporter.counts;
         const bool had_only_guarded = (counts.all_before - counts.guarded_before).requests < kRequestsMin;
         const bool may_have_lost_leadership = had_only_guarded || !counts.forwarded_groups.empty();
@@ -347,8 +353,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_traffic(Instant now) {
         "missing");
 }
 
-// Fails the canary phase, and reports the failure whose rate on the canaries most exceeds its rate elsewhere.
-// A failure that is common on all sidecars would not explain the result.
+// Fails the canary phase. The reason names the kind of failure whose rate on the canaries most exceeds its
+// rate elsewhere. The most frequent kind would be misleading if all sidecars have it.
 CanaryAnalysis::CanaryResult CanaryAnalysis::fail_canary_phase(const std::string& finding) {
     reason_ = finding;
     double greatest = 0;

@@ -1,9 +1,9 @@
 // Compares the canaries of a rollout with the median of the other sidecars (docs/reference/rollouts.md,
 // "Canary analysis"). Pure.
 //
-// The judge counts canaries, not requests. A burst of errors affects one canary for one report, while a bad
-// version affects all canaries permanently. A *window* is the difference between two reports of one sidecar.
-// A *round* evaluates one window of each sidecar.
+// The analysis counts canaries, not requests. A burst of errors affects one canary for one report, while a
+// bad version affects all canaries permanently. A *window* is the difference between two reports of one
+// sidecar. A *round* evaluates one window of each sidecar.
 //
 // This class evaluates each sidecar as a whole, including its alerts. RouteAnalysis evaluates individual
 // routes. Routes with a leader_guard are evaluated only by GuardedRouteAnalysis.
@@ -53,7 +53,7 @@ class CanaryAnalysis {
   private:
     using Samples = std::array<Sample, kLevels.size()>;
 
-    // Holds the judge's knowledge of one sidecar.
+    // Holds what the analysis knows about one sidecar.
     struct Reporter {
         Counts counts;
 

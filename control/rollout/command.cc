@@ -14,11 +14,11 @@
 namespace outrider::rollout {
 namespace {
 
-// Each read returns every report, so a command polls a large service less often.
+// The poll interval grows by this much for each sidecar, because each poll reads the reports of all sidecars.
 constexpr Duration kDelayPerSidecar = 300us;
 constexpr Duration kFailureBackoff = 300ms;
 constexpr Duration kRollbackTimeout = 2s;
-// A sidecar that died at the commit has lost its registration after this time.
+// By this time after a commit, the registration of any sidecar that was already dead has expired.
 constexpr Duration kRegistrationExpiry = kLease + 2s;
 constexpr unsigned kFailedWritesMax = 5;
 constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
@@ -93,8 +93,8 @@ void Command::on_response(Instant now, const TxnResult& reply) {
     if (writing_ || outcome_) return;
 
     view_ = plan_.keys.view_of(reply);
-    // Ignore registrations without a lease. Real sidecars always have one, and such a key would never expire
-    // and would block every rollout.
+    // Ignore registrations without a lease. Real sidecars always use a lease. A key without one would never
+    // expire, so every rollout would wait for its vote.
     std::erase_if(view_.sidecars, [](const auto& one) { return one.second.registration.lease.value == 0; });
     if (!final_wait_) {
         decide();
@@ -155,15 +155,16 @@ void Command::finish(Outcome outcome, std::string step, std::string text) {
 
 // ---- writing ----------------------------------------------------------------------------------------------
 
-// Returns an unused version number that the sidecars will not mistake for an older version. After a restore,
-// only the sidecars remember the highest numbers, so their reports are included. Because a report may be
-// forged, its number counts only if it would keep a sidecar from following the new version.
+// Returns an unused version number that the sidecars will not mistake for an older version. The numbers in
+// the sidecars' reports count too, because a control plane that was restored from a backup has forgotten the
+// latest versions. A report may be forged, though. An unsigned number is therefore skipped only if it equals
+// the result, or would make the result look older (see is_older()).
 std::uint64_t Command::free_number() const {
     std::set<std::uint64_t> used{view_.current->id.number};
     for (const auto& [number, old] : view_.versions)
         used.insert(number);
-    // Only a forged key can have a number this high. Ignore such keys and continue from the highest number
-    // below the bound.
+    // Continue from the highest stored number below kDryRunsFrom / 2. Higher numbers belong to dry runs or
+    // to forged keys.
     const auto sane_end = used.lower_bound(kDryRunsFrom / 2);
     std::uint64_t free = sane_end == used.begin() ? 1 : *std::prev(sane_end) + 1;
 
@@ -194,8 +195,8 @@ void Command::drop_old_versions(std::vector<store::Op>& writes) const {
             // A higher number is forged, unless it belongs to a dry run, whose record has a lease.
             kept = old.lease.value != 0;
         }
-        // Always keep the version that new sidecars need and the one that `undo` restores. Otherwise twenty
-        // rejected proposals would evict them.
+        // Always keep the current version, which new sidecars need, and the previous one, which `undo`
+        // restores. Otherwise a series of rejected proposals would push both out of the history.
         const bool needed = number == view_.current->id.number || number == view_.current->previous;
         if (!kept && !needed && writes.size() < kDropsMax) writes.push_back(drop(plan_.keys.version(number)));
     }
@@ -223,7 +224,8 @@ store::Op Command::put_next(Next next) const {
 }
 
 std::vector<store::Op> Command::commit_writes() const {
-    // After the same file was applied twice, `undo` must still restore a different config.
+    // If this version has the same text as the current one, keep the existing `previous`. Otherwise `undo`
+    // would restore an identical config.
     const Current& before = view_.current.value;
     const bool repeated = before.id.sha256 == next_.id.sha256;
     const std::string signature = sign_commit(plan_.private_key, plan_.keys, next_.id, plan_.at);
@@ -273,8 +275,9 @@ Command::Adoption Command::adoption() const {
         if (report.draining) continue;
         if (report.committed.id.number >= number && report.committed.id != next_.id &&
             view_.current->id == next_.id) {
-            // A sidecar can be ahead of the control plane only after a restore. If the numbers are equal, the
-            // sidecar may still switch to this version.
+            // The sidecar knows a commit that the control plane does not have, which happens only after a
+            // restore from a backup. If that commit has the same number as this version, the sidecar may
+            // still switch. If its number is higher, the sidecar will refuse.
             out.refused = true;
             add(report.committed.id.number == number ? out.pending : out.refusing, name);
             out.remarks["has a version that the control plane has lost; run the command again"].push_back(
@@ -294,7 +297,8 @@ Command::Adoption Command::adoption() const {
     }
 
     for (const auto& [name, serves] : view_.unregistered()) {
-        // A later commit may have overtaken this one.
+        // The sidecar counts as updated if it serves this version, or a later one that has been
+        // committed since.
         if (serves >= number && serves <= view_.current->id.number) {
             ++out.serving;
         } else {

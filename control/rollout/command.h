@@ -28,7 +28,7 @@ struct Plan {
     // The time of the command, in the form of RFC 3339.
     std::string at;
 
-    // Lists the guardrails (config/safety_checks.h) that the version may weaken.
+    // Lists the protections (config/safety_checks.h) that the version may weaken.
     Lines allow;
 
     // The file's name for diagnostics, and its content.

@@ -1,4 +1,5 @@
-// The coordinator's transactions. coordinator_canary_phase.cc has the votes and the canaries.
+// Implements the coordinator's transactions. Counting the votes and managing the canaries are in
+// coordinator_canary_phase.cc.
 #include "control/rollout/coordinator.h"
 
 #include <algorithm>
@@ -123,8 +124,8 @@ void Coordinator::confirm_proposal() {
         return;
     }
 
-    // The first write may still arrive. Resend it, because a fresh start would mistake it for a competing
-    // command's write.
+    // The proposal has not appeared, but its write may still be in flight. Resend the same write. If the
+    // command started over instead, it would mistake its own late write for another command's proposal.
     if (view_.current.modified == current_before_) {
         write_ = proposal_;
         return;
@@ -153,9 +154,10 @@ void Coordinator::advance() {
     if (stage_ == Stage::kCommit && watch_canaries() && agreed) commit();
 }
 
-// Returns whether the command starts over with a new number. A restored control plane has outdated reports,
-// so the votes may be the first sign that the number is already in use. The command renumbers only once,
-// because a report may be forged.
+// Starts over with a new version number if a sidecar reports that this number is already in use, and returns
+// true in that case. This can happen after the control plane was restored from a backup, because the
+// sidecars' reports are outdated until they vote. The command starts over only once, so that forged reports
+// cannot keep it looping.
 bool Coordinator::renumber() {
     const bool used = std::ranges::any_of(view_.sidecars, [this](const auto& one) {
         return one.second.report->committed.id.number >= next_.id.number;
@@ -172,8 +174,8 @@ bool Coordinator::renumber() {
     return true;
 }
 
-// The transaction fails if a sidecar has registered since the view was read, because that sidecar has not
-// voted.
+// Returns a transaction, still without writes, that succeeds only if the proposal and the registrations are
+// unchanged since the last read. A sidecar that has registered since then has not voted.
 store::TxnRequest Coordinator::if_votes_hold() const {
     return {.compare = {unchanged(plan_.keys.next(), view_.next.modified),
                         not_newer(plan_.keys.registry(), view_.revision)},

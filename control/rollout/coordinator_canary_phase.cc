@@ -1,4 +1,4 @@
-// The coordinator counts the votes, and draws and watches the canaries.
+// The coordinator counts the sidecars' votes, and selects and monitors the canaries.
 #include <algorithm>
 #include <cmath>
 #include <tuple>
@@ -12,7 +12,7 @@
 namespace outrider::rollout {
 namespace {
 
-// A sidecar is busy if the busiest one has at most this multiple of its requests.
+// A sidecar counts as busy if it gets at least 1/kBusyFactor as many requests as the busiest sidecar.
 constexpr std::uint64_t kBusyFactor = 3;
 
 }  // namespace
@@ -117,8 +117,9 @@ bool Coordinator::has_busy_canary() const {
     return kBusyFactor * busiest_canary >= busiest;
 }
 
-// Returns the sidecars that have not been canaries, the best first and otherwise in random order. A good
-// canary gets enough requests, is ready, and has no alert that would hide the version's own.
+// Returns the sidecars that have not been canaries yet, best candidate first, with ties in random order. A
+// good canary gets enough requests and is ready. It also has no alerts, which could mask an alert that the
+// new version causes.
 std::vector<std::string> Coordinator::rank_candidates() {
     std::vector<std::string> names;
     std::uint64_t busiest = 0;
@@ -129,7 +130,8 @@ std::vector<std::string> Coordinator::rank_candidates() {
         busiest = std::max(busiest, view_.sidecars[name].report->requests_per_minute);
     }
 
-    // A balancer's health checks reach every sidecar, so "busy" is relative to the busiest sidecar.
+    // Compare with the busiest sidecar. Merely having requests is not enough, because a load balancer's
+    // health checks reach every sidecar.
     const auto is_busy = [&](const std::string& name) {
         return kBusyFactor * view_.sidecars[name].report->requests_per_minute >=
                std::max<std::uint64_t>(busiest, 1);
@@ -155,7 +157,8 @@ void Coordinator::add_canary(const std::string& name) {
     std::erase(next_.others, name);
 }
 
-// Fills the free canary slots, at the start and after sidecars have drained. Leaders may exceed the slots.
+// Adds canaries until there are canaries_wanted_, at the start and whenever a canary has drained. There may
+// already be more than that, because leaders are added regardless of this number.
 void Coordinator::draw_canaries() {
     const std::vector<std::string> names = rank_candidates();
     const std::size_t others_before = next_.others.size();
@@ -190,7 +193,7 @@ void Coordinator::draw_canaries() {
     say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number, time));
 }
 
-// Returns false if a canary has ended the canary phase.
+// Stops the rollout and returns false if a canary has vanished, restarted, rolled back or stopped reporting.
 bool Coordinator::watch_canaries() {
     std::erase_if(canaries_, [this](const auto& canary) {
         const auto it = view_.sidecars.find(canary.first);
@@ -282,7 +285,8 @@ void Coordinator::try_version(bool agreed) {
     } else if (!is_over(plan_.watch)) {
         return;
     } else if (looks_harmless && add_leaders()) {
-        // The new leader gets a whole canary phase.
+        // A leader has just become a canary. Restart the canary phase, so that it is tested for
+        // the full duration.
         enter(Stage::kTry);
         draw_canaries();
     } else if (canary_result == CanaryAnalysis::CanaryResult::kGood) {

@@ -1,8 +1,9 @@
-// The coordinator makes leaders canaries, because a follower only forwards the requests of a guarded route.
+// If a version changes guarded routes, the coordinator makes the group's leader a canary. A follower only
+// forwards the requests of those routes, so it would not test the change.
 //
-// Leaders join at the start of a canary phase, and when its time is over. They do not join as soon as
-// leadership moves: a version that makes each leader unhealthy would otherwise spread from leader to leader
-// through the whole group.
+// Leaders are added at the start of the canary phase, and again when its planned time is over. A new leader
+// is not added as soon as it takes over. Otherwise a version that makes each leader unhealthy would spread
+// from leader to leader through the whole group.
 #include <algorithm>
 
 #include <fmt/format.h>
@@ -21,7 +22,8 @@ bool leads_group(const Report& report, const std::string& group) {
 
 }  // namespace
 
-// A group counts if any vote names it, because local config files may differ.
+// Returns the groups whose guarded routes the version changes. One sidecar's report is enough to include a
+// group, because the sidecars' local config files may differ.
 std::set<std::string> Coordinator::changed_groups() const {
     std::set<std::string> out;
     for (const std::string& name : accepting_) {
@@ -34,7 +36,8 @@ std::set<std::string> Coordinator::changed_groups() const {
 
 Coordinator::GroupCanary Coordinator::canary_phase_of(const std::string& group) const {
     GroupCanary out;
-    // The best candidate has served the group in this canary phase, and is the busiest.
+    // Among the leaders that are not canaries, prefer one that has served the group's requests in this canary
+    // phase, and then the busiest one.
     std::pair<bool, std::uint64_t> best_rank;
     for (const std::string& name : accepting_) {
         const Report& report = view_.sidecars.at(name).report.value;
@@ -51,8 +54,8 @@ Coordinator::GroupCanary Coordinator::canary_phase_of(const std::string& group) 
             best_rank = rank;
         }
     }
-    // Recruit a second leader only if it has served requests, which means that they go to its partitions
-    // rather than to the canary's.
+    // A partitioned group has several leaders. If a canary already leads but has served no requests, add
+    // another leader only if that one has served some. The requests then evidently go to its partitions.
     const bool recruit_served = best_rank.first;
     if (out.tried || (out.led && !recruit_served)) out.recruit.clear();
     return out;
@@ -75,7 +78,8 @@ bool Coordinator::add_leaders() {
     return added;
 }
 
-// Returns whether a canary phase that the judge has passed may end with a commit.
+// Returns whether the rollout may commit, after the canary analysis has passed. It may not if a changed group
+// received requests, but the leader for those requests was not a canary.
 bool Coordinator::leaders_have_tried(bool overdue) {
     Lines leaderless;
     Lines idle;

@@ -20,7 +20,8 @@ constexpr const char* kFleetKeyPrefixes[] = {"registry/", "reports/", "seen/", "
 constexpr std::string_view kNotReady = AlertKind("sidecar_not_ready").row.id;
 constexpr std::string_view kVersionNotServed = AlertKind("config_version_not_served").row.id;
 
-// These two exist only in fleet reports. tests/docs/reference.py finds them by the ending of their names.
+// These two alerts exist only in fleet reports. Their constants' names must end in "FleetAlert", because
+// tests/docs/reference.py searches for that suffix.
 constexpr const char* kUnhealthyFleetAlert = "service_unhealthy";
 constexpr const char* kNotReportingFleetAlert = "sidecar_not_reporting";
 
@@ -60,7 +61,7 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
         if (slash == std::string_view::npos) continue;
         const std::string_view service = key.substr(0, slash);
         const std::string_view name = key.substr(slash + 1);
-        // Rollouts and callers also ignore a key that is nested more deeply.
+        // Ignore more deeply nested keys, as rollouts and service discovery do.
         if (name.find('/') != std::string_view::npos) continue;
 
         if (key_prefix == "registry/") out[service].sidecars[name].registration = &entry.value;
@@ -75,7 +76,8 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
     return out;
 }
 
-// A report's alerts may be 5 s older than its other fields, so the alerts are corrected using those fields.
+// Returns the sidecar's problems. The alerts in a report may be 5 s older than its other fields
+// (health_pacer.h), so alerts are added or removed to match those fields.
 std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
                                        const Current& current) {
     std::vector<Health::Alert> out = report.health.alerts;

@@ -387,7 +387,7 @@ std::string encode(const Record& value) {
 
 void decode(std::string_view text, Record& out) {
     const Json in = json::parse_document(text);
-    // Truncation keeps one extra character, so that a string above the limit can still be recognized.
+    // Truncate the text slightly above kTextBytesMax, so that the caller can still tell that it was too long.
     out = {.by = as_text(json::at(in, "by")),
            .at = as_text(json::at(in, "at")),
            .text = as_text(json::at(in, "text"), kTextBytesMax + kUtf8CharacterBytesMax),

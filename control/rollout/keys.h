@@ -2,12 +2,12 @@
 // control"). Pure.
 //
 // All files in this directory use these terms:
-//   * A *version* is a numbered config text with routes and clusters. They replace those in each sidecar's
-//     *local config file* ("own file" in identifiers), which is the file passed to `outrider run -c`.
-//     Version 0 stands for the local config file.
+//   * A *version* is a numbered config text with routes and clusters. They replace those in each
+//     sidecar's *local config file*, which is the file passed to `outrider run -c`. Version 0 stands for
+//     the local config file.
 //   * The key `current` names the committed version, and the key `next` names a proposed one.
-//   * In the *canary phase* (`trial` in identifiers), a few sidecars, the *canaries*, serve the proposed
-//     version. They are compared with some sidecars that keep the current version, the *others*.
+//   * In the *canary phase*, a few sidecars, the *canaries*, serve the proposed version. They are compared
+//     with some sidecars that keep the current version, the *others*.
 //   * A *guarded* route has a leader_guard.
 //
 // Any client of the control plane may have written a value, so decoding never fails. A missing or mistyped
@@ -191,10 +191,10 @@ struct Counts {
 // Compares a sidecar's local config file with the version that the sidecar serves. Entries are words of
 // `--allow`.
 struct LocalConfigDifference {
-    // Lists the guardrails that the version has, and the file does not have.
+    // Lists the protections that the version has, but the file lacks.
     Lines weaker{};
 
-    // Lists the guardrails that the file has, and the version does not have.
+    // Lists the protections that the file has, but the version lacks.
     Lines stricter{};
 
     friend bool operator==(const LocalConfigDifference&, const LocalConfigDifference&) = default;

@@ -10,7 +10,8 @@
 namespace outrider::rollout {
 namespace {
 
-// A report can contain arbitrary strings, so only the known guardrail names are included in the result.
+// Joins the names of safety checks in `words`. Unknown words are dropped, because a report can contain
+// arbitrary strings.
 std::string known_safety_checks(const Lines& words) {
     Lines out;
     for (const char* const safety_check : {"callers", "keys", "ranges"}) {
@@ -29,7 +30,7 @@ std::string describe(const LocalConfigDifference& file) {
 }
 
 Lines local_configs_of(const View& view) {
-    // An undo may commit without any sidecar, and then keeps the old list.
+    // An undo can commit while no sidecar is registered. Keep the previous list in that case.
     if (view.sidecars.empty()) return view.current->local_configs;
     std::set<std::string> files;
     for (const auto& [name, sidecar] : view.sidecars) {

@@ -1,4 +1,4 @@
-// Identifies the sidecars whose local config file has different guardrails (config/safety_checks.h) from the
+// Identifies the sidecars whose local config file has different protections (config/safety_checks.h) from the
 // current config version, or was edited without effect because a version overrides it. Pure.
 //
 // Operators expect a rollout to override the files that the sidecars have at that time. A commit therefore
@@ -9,7 +9,7 @@
 
 namespace outrider::rollout {
 
-// Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no guardrail differs.
+// Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no protection differs.
 std::string describe(const LocalConfigDifference& file);
 
 // Returns Current::local_configs for a commit. With more than kLocalConfigsMax different files, the list is

@@ -12,8 +12,8 @@ namespace {
 
 constexpr std::size_t kRecentSamples = 10;
 constexpr Duration kPastEvery = 60s;
-// The alerts caused by a bad version persist briefly after its canary phase. They must not count as
-// preexisting alerts in the next attempt.
+// For this long after being a canary, a sidecar does not record new alerts as preexisting. The alerts of a
+// bad version linger after the rollback, and would otherwise be excused in the next rollout.
 constexpr Duration kRecovery = 10s;
 constexpr Duration kAlertMemory = 10min;
 
@@ -48,8 +48,9 @@ void add_causes(std::map<std::string, std::uint64_t>& out, const std::map<std::s
     }
 }
 
-// `from` has the route layout under which the requests arrived. Non-canaries leave out forwarded requests,
-// because their outcome depends on the leader's version, and the leader may be a canary.
+// Returns each route's requests between two readings of the totals. `from` has the route layout under which
+// the requests arrived. A sidecar that is not a canary leaves out the requests that it forwarded to a leader.
+// That leader may be a canary, so their outcome may reflect the new version.
 std::map<RouteId, Tally> growth_by_route(const Totals& from, const Totals& to, bool canary) {
     std::map<RouteId, Tally> out;
     if (!from.layout) return out;
@@ -133,11 +134,11 @@ std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
 }
 
 void Meter::restart(Instant now, const Totals& totals, const Role& role) {
-    // A canary that joins late has been forwarding requests to an earlier canary, so its baseline ends where
-    // the canary phase began.
+    // If this sidecar becomes a canary in the middle of a canary phase, its history ends at the start of that
+    // phase. Since then, it may have forwarded requests to a leader that already ran the new version.
     const Totals past_end = role.canary_phase == counts_.version ? base_ : totals;
-    // Reset a follower's history. Otherwise the failures that it relayed from a rolled-back version would
-    // become the baseline for the next attempt.
+    // When a canary phase ends, discard the history of a sidecar that forwarded requests to a leader.
+    // Otherwise the failures that it relayed from a bad version would count as normal in the next rollout.
     if (role.canary_phase == 0 && !counts_.forwarded_groups.empty()) past_.fill(totals);
 
     counts_ = {};
@@ -191,8 +192,8 @@ void Meter::remember_alerts(Instant now, const Alerts& alerts) {
     std::erase_if(past_alerts_, [&](const auto& past) { return now - past.second.seen > kAlertMemory; });
 }
 
-// Returns whether the alert was present when the canary phase began, or comes and goes. A warning about an
-// unsteady endpoint, for example, may reach a canary first by chance.
+// Returns whether the alert was present when the canary phase began, or is a warning that comes and goes.
+// Such a warning, for example about a flaky endpoint, may appear on a canary first by pure chance.
 bool Meter::is_usual(const AlertId& id) const {
     const auto past = past_alerts_.find(id);
     return past != past_alerts_.end() &&
@@ -254,8 +255,8 @@ void Meter::list_routes(const Totals& totals) {
             counts_.routes_before.insert(*before);
     }
 
-    // Discount each route by its usual failure rate, so that a route that has always failed does not displace
-    // one that the new version broke.
+    // Keep the names of only the worst routes. Discount each route by its usual failure rate, so that a route
+    // that has always failed does not displace one that the new version broke.
     keep_greatest(counts_.route_names, Counts::kRouteNamesMax, [&](RouteId id, const std::string&) {
         const auto before = routes_before_.find(id);
         const double usual =

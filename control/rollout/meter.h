@@ -84,7 +84,7 @@ class Meter {
     // Returns the role of the sidecar `name`. `canary` says whether that sidecar serves `next` now.
     static Role role_of(const std::string& name, const Next& next, bool canary, const VersionId& voted);
 
-    // Call this about once a second, and at due(). Counting restarts when `trial` or `canary` changes.
+    // Call this about once a second, and at due(). Counting restarts when `canary_phase` or `canary` changes.
     void observe(Instant now, const Totals& totals, const Alerts& alerts, const Role& role);
 
     // The counts change only at due() and when counting restarts. Their `millis` is 0 until the first report.

@@ -35,7 +35,8 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
     if (!leaving_) {
         apply_view(now);
         list_candidates();
-        // A canary phase goes on without a canary that drains, even if that canary is then killed.
+        // Record on disk which version this sidecar is trying as a canary. Clear the record while draining,
+        // because the canary phase continues without a draining canary, even if that canary is then killed.
         saved_.trying = may_try(now) && !draining_ ? next()->version.id : VersionId{};
         registration_overdue_ |= started_ && now >= start_by_;
         for (auto& [id, candidate] : candidates_) {
@@ -48,8 +49,8 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
 
     Meter::Role role =
         Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id);
-    // A canary that leads always lists its routes, because the other canaries' lists do not show how a
-    // leader's routes perform.
+    // Only some canaries report counts for each route (Meter::kListersMax). A leader always does, because the
+    // followers' counts do not show how the routes perform at the leader.
     if (role.canary && !presence_.health().leads.empty()) role.lists_routes = true;
     meter_.observe(now, condition.totals, presence_.health().alerts, role);
 
@@ -94,15 +95,18 @@ void Participant::verify_view() {
     if (view.current_damaged()) defect = Defect::kDamaged;
     if (defect != current_defect_) {
         current_defect_ = defect;
-        // The defect decides whether the local config file may be served, so version 0 is examined again.
+        // Whether the local config file (version 0) may be served depends on the defect, so examine
+        // that version again.
         candidates_.erase(VersionId{});
     }
 
     if (view.current && defect == Defect::kNone && may_adopt(view.current.value)) adopt(view.current.value);
 }
 
-// Returns whether `commit` may replace the saved one. A restored control plane or a replay may name an older
-// version. A signed number cannot be forged, so is_older()'s exception for large gaps does not apply to it.
+// Returns whether `commit` is new enough to replace the saved commit. A restored control plane or a
+// replayed message may name an older version. For unsigned commits, is_older() disregards a huge gap
+// between the numbers, because the higher number may be forged. Signed numbers cannot be forged, so they
+// are compared strictly.
 bool Participant::may_adopt(const Current& commit) const {
     const std::uint64_t own = saved_.current.id.number;
     if (saved_.signature.empty()) return !is_older(commit.id.number, own);
@@ -119,8 +123,8 @@ std::string Participant::offer() const {
     return saved_.signature.empty() || !has_text(saved_.current.id) ? "" : encode(own_commit());
 }
 
-// A commit counts only once its text has arrived. Otherwise a member could suspend a sidecar by
-// withholding the text.
+// Adopts a commit that a gossip member offers, but only once its text is available. Otherwise a member could
+// offer a commit and withhold the text, leaving this sidecar with a version that it cannot serve.
 std::optional<std::string> Participant::on_offer(const std::string& from, std::string_view offered) {
     Current commit;
     decode(offered, commit);
@@ -183,8 +187,9 @@ void Participant::list_candidates() {
 
     for (const VersionId& id : needed) {
         Candidate& candidate = candidates_[id];
-        // Check a rejected proposal again once it is committed. The no vote may have come from a disk error
-        // or from the canary phase's rules, and neither applies to a committed version.
+        // If a version that this sidecar rejected is committed anyway, check it again. The rejection may have
+        // been due to a disk error, or to a rule that applies only to proposals. Neither prevents serving a
+        // committed version.
         const bool committed = id == saved_.current.id;
         if (candidate.proposed && committed && !candidate.good()) candidate = {};
         candidate.version.id = id;
@@ -205,8 +210,8 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     if (candidate.stage == Stage::kNew && now >= candidate.fetch_at) {
         version.text = text_of(version.id.sha256);
         if (version.id.number == 0 && current_defect_ != Defect::kNone) {
-            // Refuse the local config file. The service probably has a config version, and the file may be
-            // missing that version's guardrails.
+            // Refuse the local config file. The service probably has a config version, and the file may lack
+            // protections that the version has.
             candidate.refuse(std::string(current_defect_ == Defect::kDamaged ? kCurrentDamaged : kNotSigned));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
@@ -221,12 +226,12 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     const bool proposed = candidate.proposed;
     if (!proposed && version.text) saved_.current = version;
     if (candidate.stage != Stage::kFetched) return std::nullopt;
-    // Checking a stored version may crash the process, so wait for the control plane first in case it has an
-    // undo. A proposal is compared with the version being served, so its check waits until the sidecar has
-    // started.
+    // At startup, wait for the control plane before checking a stored version. The check may crash the
+    // process, and an operator may already have undone that version. A proposal also waits until the sidecar
+    // has started, because it is compared with the version being served.
     if (waits_for_control_plane(now) || (proposed && !started_)) return std::nullopt;
-    // Without the current text, the check would compare the proposal's guardrails with those of the local
-    // config file.
+    // Wait for the text of the current version. Without it, the safety checks would compare the proposal with
+    // the local config file instead.
     if (proposed && current()->stage < Stage::kFetched) return std::nullopt;
 
     candidate.stage = Stage::kChecking;
@@ -320,8 +325,8 @@ void Participant::vote() {
     if (!proposed->why.empty() || (proposed->good() && durable)) vote_ = *proposed;
 }
 
-// A disk error turns a yes vote into a no vote. It does not keep the sidecar from serving a committed
-// version.
+// If saving a proposal fails, the sidecar votes no instead of yes. If saving a committed version fails, the
+// sidecar serves that version anyway.
 void Participant::on_saved(const std::string& error) {
     const bool for_vote = saving_->accepted != disk_.accepted;
     disk_ = std::move(*saving_);
@@ -336,8 +341,8 @@ void Participant::on_saved(const std::string& error) {
 
 // ---- serving ----------------------------------------------------------------------------------------------
 
-// Returns whether this sidecar may serve the proposal now. If a canary may not, it leaves the canary phase
-// permanently.
+// Returns whether this sidecar may serve the proposal now. If it is serving the proposal and may no longer do
+// so, it leaves this canary phase and never rejoins it.
 bool Participant::may_try(Instant now) {
     const Candidate* const proposed = next();
     const bool connected = presence_.registered() && now < presence_.view_requested_at() + kLease;
@@ -348,17 +353,18 @@ bool Participant::may_try(Instant now) {
     return may;
 }
 
-// Returns whether the control plane has denied access to a sidecar that knows no config version. That sidecar
-// must not serve its local config file, or a deploy with a wrong secret would replace the service's version
-// on every pod. A sidecar that is already serving continues, because all pods may be denied at once.
+// Returns whether this sidecar must serve nothing, because the control plane has denied it access and it
+// knows no config version. If it served its local config file instead, a deploy with a wrong secret would
+// replace the service's config version on every pod. A sidecar that is already serving is exempt, because all
+// pods may be denied at once, which would take the service down.
 bool Participant::locked_out() const {
     const bool knows_version = informed_ || saved_.current.id.number != 0 || saved_.never_rolled_out;
     return denied_ && !knows_version && (!started_ || suspended());
 }
 
 bool Participant::waits_for_control_plane(Instant now) const {
-    // If this sidecar crashed as a canary, the crash ended the canary phase, so it is unlikely to have missed
-    // a commit.
+    // A sidecar that voted yes before it restarted may have missed the commit, so it waits longer. That is
+    // unlikely if it crashed as a canary of that version, because such a crash fails the rollout.
     const bool missed = in_doubt() && saved_.accepted.id != crashed_canary_phase_;
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     return !started_ && !informed_ && now < (sure ? start_by_ : long_start_by_);
@@ -394,7 +400,8 @@ void Participant::on_served(Instant, const Version& version, Lines why) {
     if (!why.empty()) {
         if (const auto it = candidates_.find(version.id); it != candidates_.end())
             it->second.why = std::move(why);
-        // A canary must leave the canary phase even if it cannot switch back to the stable version.
+        // If a canary cannot switch back to the stable version, it serves nothing instead. It must not keep
+        // serving the proposal.
         if (version == stable_) stable_ = Version::none();
         return;
     }

@@ -112,10 +112,11 @@ class Participant {
         // True if new DNS names must be resolved before the result is reported.
         bool resolve_names = false;
 
-        // True for a proposal, which must not weaken a guardrail. A committed version has passed that check.
+        // True for a proposal, which must pass the safety checks. A committed version has
+        // already passed them.
         bool proposed = false;
 
-        // Lists the guardrails that the proposal may weaken.
+        // Lists the protections that the proposal may weaken.
         Lines allow{};
     };
 

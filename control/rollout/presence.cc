@@ -14,8 +14,8 @@ void Presence::on_lease(store::LeaseId lease) {
 }
 
 const Registration* Presence::successor() const {
-    // Ignore a registration without a lease. Real sidecars always have one, and such a key would lock this
-    // sidecar out forever.
+    // Ignore a registration without a lease. Real sidecars always use a lease. A key without one would never
+    // expire, so it would keep this sidecar from ever registering again.
     const bool taken =
         was_registered_ && own_.registration.lease.value != 0 && own_.registration->process != process_;
     return taken ? &own_.registration.value : nullptr;
@@ -31,7 +31,8 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
     const std::string registry_key = keys_.registry() + name_;
     const std::string report_key = keys_.reports() + name_;
     store::TxnRequest txn;
-    // A plain read follows each failure, so that a sidecar whose writes are refused still learns of versions.
+    // After a failure, send a transaction that only reads. A sidecar whose writes are refused then still
+    // learns about new versions.
     if (leased() && successor() == nullptr && !last_failed_) {
         if (std::string text = encode(registration); !registered() || text != registration_text_)
             txn.success.push_back(put(registry_key, std::move(text), lease_));
@@ -75,7 +76,8 @@ void Presence::on_response(Instant now, const TxnResult& reply) {
     if (!was_registered_) predecessor_ = own_.registration;
 
     if (successor() != nullptr) read_at_ = std::min(read_at_, now + kNameRecheckInterval);
-    // A watch on a stalled node is silent, so a rollout in progress must not depend on the watch.
+    // During a rollout, poll in addition to watching. A watch on a stalled control-plane node reports
+    // nothing, so the sidecar could otherwise miss the next step.
     if (view_.next) read_at_ = std::min(read_at_, now + kReportEvery);
 }
 

@@ -9,10 +9,11 @@ namespace {
 
 // A route is worse if its share of bad requests exceeds the usual share by this much. The index is a Level.
 constexpr std::array kRouteMargins{0.05, 0.1, 0.5};
-// CanaryAnalysis detects a rise in failures of one percentage point, but skips guarded routes, so the same
-// margin is applied to them here.
+// The margins for guarded routes. Their failure margin is only one percentage point, the same that
+// CanaryAnalysis applies to a whole sidecar, because CanaryAnalysis leaves guarded routes out.
 constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
-// Without a history, the judge cannot know how many rejections are normal.
+// The margins for a guarded route with too little history. The margin for rejections is wide, because their
+// normal rate is unknown.
 constexpr std::array kMarginsWithoutPast{0.05, 0.5, 0.5};
 constexpr double kPastMin = 10;  // requests
 constexpr double kFarWorse = 0.5;
@@ -24,7 +25,8 @@ constexpr double kStrongPValue = 0.05;
 constexpr double kCertainPValue = 1e-4;
 
 constexpr unsigned kRoundsMin = 3;
-// A certain finding needs this many worse windows, unless the route is far worse.
+// Evidence::kCertain requires a route to be worse in this many windows, unless it is far worse. A window is
+// the interval between two reports of one canary.
 constexpr unsigned kWorseWindowsMin = 5;
 
 constexpr double kSmallSample = 50;
@@ -35,9 +37,10 @@ Tally tally_in(const std::map<RouteId, Tally>& routes, RouteId id) {
     return it == routes.end() ? Tally{} : it->second;
 }
 
-// Returns the baseline with which the canaries are compared. Failures that they had before the canary phase
-// are not caused by the version: for example, a client that always gets 404 may stick to a canary. The
-// canaries' history is also used if the other sidecars have too few requests.
+// Returns the baseline for the canaries, from the other sidecars (`elsewhere`) and the canaries' own history
+// (`before`). If the history is worse, it is the baseline, because the new version did not cause those
+// failures. For example, a client that always gets 404 may stick to a canary. Otherwise the history is added
+// if the other sidecars have few requests or no bad ones.
 Sample baseline_of(Sample elsewhere, const Sample& before) {
     if (before.bad >= 2 && before.share() > elsewhere.share()) return before;
     if (elsewhere.requests < kSmallSample || elsewhere.bad == 0) elsewhere += before;
@@ -76,7 +79,8 @@ class PastComparison {
         if (own_.bad < 2 || !is_worse(own_)) return {};
         const bool far_worse = own_.share() - past_.share() >= kFarWorse;
         const double p_value = p_value_against_past();
-        // A clear-cut case does not wait for a second report, because it affects all of the group's writes.
+        // In a clear-cut case, do not wait for more reports, because a failing leader affects all of the
+        // group's writes.
         const bool plain = far_worse && own_.requests >= kSmallSample && p_value <= kCertainPValue;
         return {.evidence = plain ? RouteAnalysis::Evidence::kCertain
                                   : evidence_of(p_value, own_, worse_windows, far_worse),
@@ -93,8 +97,9 @@ class PastComparison {
         const double p_value = fisher_p_value(own_, usual);
         const Sample all_before = sample_of(counts_.all_before, level_);
         if (!counts_.rerouted || all_before.bad == 0) return p_value;
-        // The route may have lost its good requests to another route, or inherited the bad ones of a removed
-        // route. So its failures must also have grown as a share of all requests.
+        // The version changes which requests go to which route. This route may look worse only because its
+        // good requests now go elsewhere, or because it inherited the bad requests of a removed route.
+        // Require that its bad requests have also grown as a share of all the sidecar's requests.
         const Sample own_of_all{.requests = static_cast<double>(counts_.all.requests), .bad = own_.bad};
         double bad_before = past_.bad;
         for (const RouteId removed : counts_.removed)
@@ -171,8 +176,9 @@ class RouteAnalysis::Round {
                                           : fmt::format(", and {:.1f}% otherwise", 100 * usual.share()))};
     }
 
-    // Every unrouted request fails, so these are measured as a fraction of all requests. Scanners also send
-    // such requests, so the version is blamed only if it removed a route whose traffic accounts for them.
+    // Evaluates the requests that match no route. All of them fail, so their share of all requests is
+    // compared instead of a failure rate. Vulnerability scanners also send such requests, so the version is
+    // blamed only if it removed routes whose traffic can account for the increase.
     Finding analyze_unrouted(const Route& route) const {
         const auto unrouted = [](const Tally& all, const Tally& part) {
             return sample_of({all.requests, part.failures}, kFailures);

@@ -60,7 +60,7 @@ class RouteAnalysis {
     unsigned rounds_ = 0;
 };
 
-// Judges the guarded routes of one canary. Followers among the canaries must not outvote a failing leader.
+// Evaluates the guarded routes of one canary. Followers among the canaries must not outvote a failing leader.
 class GuardedRouteAnalysis {
   public:
     // Takes two successive reports, and returns the strongest finding.

@@ -50,8 +50,9 @@ Tally operator-(const Tally& later, const Tally& earlier) {
     return out;
 }
 
-// The terms of the hypergeometric tail decrease faster than a geometric series. The closed-form sum of that
-// series is used as an upper bound, which avoids a loop.
+// The exact p-value is the sum of a tail of the hypergeometric distribution. Its terms shrink at least as
+// fast as a geometric series with the same first term and ratio. Return the sum of that series, which is an
+// upper bound and needs no loop.
 double fisher_p_value(const Sample& own, const Sample& other) {
     if (other.requests == 0 || own.share() <= other.share()) return 1;
     const double first = std::exp(log_choose(own.requests, own.bad) + log_choose(other.requests, other.bad) -

@@ -24,7 +24,8 @@ std::string statement(const char* kind, const Keys& keys, const VersionId& id, c
 }
 
 std::string canary_phase_statement(const Keys& keys, const Next& next) {
-    // Never change this word: it is part of the signed statement, which other releases verify.
+    // Never change the word "trial", which is an old name for the canary phase. It is part of the signed
+    // statement, which other releases verify.
     return statement("trial", keys, next.id,
                      framed({next.canary_phase ? "" : "now", framed(next.canaries), framed(next.allow)}));
 }

@@ -12,12 +12,14 @@
 namespace outrider::rollout {
 namespace {
 
-// A dead sidecar stays registered until its lease expires, and an undo should not wait that long.
+// How long an undo waits for the remaining sidecars once some have responded. A dead sidecar stays registered
+// until its lease expires, and an undo should not wait that long.
 constexpr Duration kStragglerTimeout = 3s;
 
 struct SafetyCheckWord {
     std::string_view allow;
-    // A config that does not contain this setting does not have the guardrail.
+    // The setting that the safety check protects. A config that does not mention it has no such
+    // protection to lose.
     const char* setting;
 };
 constexpr SafetyCheckWord kSafetyCheckWords[] = {
@@ -58,7 +60,8 @@ bool Undo::refuse(std::string text) {
     return false;
 }
 
-// Returns null if the record must be read first. For a version without a record, it returns an empty one.
+// Returns the version's record, or an empty record if the version has none. Returns null if the record has
+// not been read yet, in which case the next read fetches it.
 const Record* Undo::record_of(std::uint64_t number) {
     const auto it = view_.versions.find(number);
     Stored<Record>& known = records_[number];
@@ -71,7 +74,8 @@ const Record* Undo::record_of(std::uint64_t number) {
     return nullptr;
 }
 
-// If two undos race, they choose the same number and text, and both report the single commit that results.
+// Checks the result of the commit that was sent, and returns true if the undo must start over. If two undos
+// race, they choose the same number and text, so both report the resulting single commit as their own.
 bool Undo::commit_has_failed() {
     const Record* const own = record_of(next_.id.number);
     if (own == nullptr) return false;
@@ -89,8 +93,8 @@ bool Undo::commit_has_failed() {
     return false;
 }
 
-// Ends the rollout in progress. Returns true if there is no rollout to end, in which case the undo goes on to
-// the current version.
+// Ends the rollout in progress, if there is one. Returns true if there is none, in which case the caller goes
+// on to roll back the current version.
 bool Undo::no_rollout_to_end() {
     const Stored<Next>& next = view_.next;
     // A dry run or a leftover key is not a rollout. The undo's commit removes it.
@@ -153,9 +157,9 @@ bool Undo::choose_previous(std::uint64_t from) {
                         plan_.keys.current(), from));
     }
 
-    // Refuse if a later version was already rolled back, because the operator may have meant a canary phase
-    // that the judge ended a moment ago. kProposed counts too: a killed command leaves its record in that
-    // state.
+    // Refuse if a later version has already been rolled back. The operator may have meant to undo that
+    // version, not knowing that its canary phase failed a moment ago. A record in the state kProposed counts
+    // as rolled back too, because a killed command leaves its record in that state.
     for (auto it = view_.versions.upper_bound(from); it != view_.versions.end(); ++it) {
         if (it->first >= kDryRunsFrom) break;
         const Record* const later = record_of(it->first);
@@ -170,9 +174,9 @@ bool Undo::choose_previous(std::uint64_t from) {
     return true;
 }
 
-// An undo has no votes, so the reports must show whether the sidecars accept its signing key. Because a
-// report may be forged, one accepting sidecar is enough if the key is unchanged. In that case the undo cannot
-// leave any sidecar worse off.
+// Checks that the sidecars will accept the undo's signing key. An undo has no votes, so this relies on the
+// keys listed in their reports. If the signing key is the same as for version `from`, one accepting sidecar
+// is enough. A forged report then cannot block the undo, and an unchanged key leaves no sidecar worse off.
 bool Undo::signing_key_is_accepted(std::uint64_t from) {
     const Record* const last = record_of(from);
     if (last == nullptr) return false;
@@ -231,10 +235,11 @@ bool Undo::take_text() {
     return true;
 }
 
-// ---- guardrails -------------------------------------------------------------------------------------------
+// ---- safety checks ----------------------------------------------------------------------------------------
 
-// The control plane does not have the sidecars' local config files, so only the sidecars can compare a text
-// with them.
+// Returns the protections that the undo would weaken, or nothing if it must wait for more information. An
+// empty text stands for the sidecars' local config files. The control plane does not have those files, so any
+// comparison with them relies on the sidecars.
 std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
     const Record* const before = record_of(from);
     if (before == nullptr) return std::nullopt;
@@ -271,8 +276,8 @@ std::vector<Undo::Loss> Undo::losses_to_local_configs(std::uint64_t from, const 
     return lost;
 }
 
-// Uses a dry run to ask the sidecars which guardrails they would lose. Missing responses and other objections
-// do not stop the undo.
+// Uses a dry run to ask the sidecars which safety checks the restored text would fail. Missing responses and
+// other objections do not stop the undo.
 std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
     if (dry_run_.number == 0) {
         dry_run_ = draw_dry_run();
@@ -288,8 +293,8 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
         }
         const Report& report = sidecar.report.value;
         for (std::size_t i = 0; i < std::min(report.why.size(), report.safety_checks.size()); ++i) {
-            // Accept only known guardrail names, because the name becomes part of a command that is printed
-            // for the operator.
+            // Accept only known names of safety checks, because the name becomes part of a command that is
+            // printed for the operator.
             if (contains(kSafetyCheckWords, report.safety_checks[i], &SafetyCheckWord::allow))
                 objections[report.safety_checks[i]][report.why[i]].push_back(name);
         }

@@ -8,8 +8,8 @@
 //   * With a working control plane, sidecars and their reports cannot prevent an undo from committing, unless
 //     the sidecars do not accept its signing key.
 //   * An undo signs only a text whose earlier commit has a valid signature.
-//   * An undo commits at most once, and only a text that was in use. It weakens only the
-//     guardrails in Plan::allow.
+//   * An undo commits at most once, and only a text that was in use. It weakens only the protections
+//     in Plan::allow.
 //   * `abort` never changes the current version. Nor does an undo without `to` that follows a rolled-back
 //     canary phase.
 #pragma once
@@ -22,7 +22,7 @@ namespace outrider::rollout {
 
 class Undo final : public Command {
   public:
-    // Describes a guardrail that the undo would weaken.
+    // Describes a protection that the undo would weaken.
     struct Loss {
         std::string safety_check;  // a word of --allow
         std::string text;
@@ -36,7 +36,7 @@ class Undo final : public Command {
         // The version whose text to restore. Without a value, it is the previous version.
         std::optional<std::uint64_t> to{};
 
-        // Returns the guardrails that the step from one stored text to another weakens.
+        // Returns the protections that the step from one stored text to another weakens.
         std::function<std::vector<Loss>(const std::string& before, const std::string& after)> compare{};
 
         // The command line options that a suggested command must repeat.

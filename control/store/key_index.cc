@@ -5,8 +5,8 @@
 namespace outrider::store {
 
 KeyIndex::Cursor KeyIndex::lower_bound(std::string_view key) const {
-    // Cursor::replace() is not const. The cast is safe because the store exposes neither the index
-    // nor a cursor.
+    // A Cursor needs a non-const index for replace(). The cast is safe, because the store never lets its
+    // users access the index or a cursor.
     auto* self = const_cast<KeyIndex*>(this);
     const auto after = std::upper_bound(
         blocks_.begin(), blocks_.end(), key,
@@ -32,7 +32,8 @@ KeyIndex::Cursor KeyIndex::find(std::string_view key) const {
 void KeyIndex::split(Cursor& at) {
     const std::size_t block = at.block_;
     Block& full = *blocks_[block];
-    // An append after the last key starts a new block, because more ascending keys are likely to follow.
+    // Split the block in half, unless the new key is the highest in the index. In that case keep the block
+    // full and start an empty one, because more ascending keys are likely to follow.
     const bool appends = block + 1 == blocks_.size() && at.slot_ == full.count;
     const std::uint32_t keep = appends ? full.count : full.count / 2;
 

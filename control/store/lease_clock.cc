@@ -5,8 +5,8 @@
 namespace outrider::store {
 namespace {
 
-// A TTL may be nine billion seconds. A century is long enough, and can be added to any
-// instant without overflow.
+// Caps the TTL at a century. A client may ask for up to nine billion seconds, which could overflow when
+// added to an Instant.
 Duration duration_of(std::int64_t ttl_seconds) {
     constexpr std::int64_t kCentury = std::int64_t{100} * 365 * 24 * 3600;
     return std::chrono::seconds(std::min(ttl_seconds, kCentury));

@@ -24,8 +24,9 @@ class RangeRead {
     RangeRead(const RangeRead&) = delete;
     RangeRead& operator=(const RangeRead&) = delete;
 
-    // Visits up to `keys` keys, and returns true once the result is complete. The first call fixes the
-    // revision. If a compaction overtakes the scan, the scan starts again and finishes within that call.
+    // Visits up to `keys` keys, and returns true once the result is complete. The first call fixes
+    // the revision. If a compaction passes the scan's revision, the scan starts again and finishes
+    // within that call.
     bool scan(const Store& store, std::size_t keys);
 
     const RangeRequest& request() const { return request_; }

@@ -181,8 +181,9 @@ Result<void> SnapshotReader::add_record(const Record::Fields& decoded, bool same
         fields.key = before->key();
         const bool is_newer =
             before->mod() != fields.mod ? before->mod() < fields.mod : before->fields().sub < fields.sub;
-        // A key has at most one record below the compacted revision, and only if it has none
-        // at that revision.
+        // A snapshot must not contain records that compaction has made obsolete. The previous record
+        // is obsolete if it is below the compacted revision, and this record replaced it at or
+        // before that revision.
         const bool previous_is_garbage =
             fields.mod <= store_->compacted_ && before->mod() < store_->compacted_;
         if (!is_newer || previous_is_garbage) return frame_error("a key's records are out of order");

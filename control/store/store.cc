@@ -10,7 +10,8 @@
 namespace outrider::store {
 namespace {
 
-// Returns a positive id that looks random. It derives from the log index, so every member chooses the same.
+// Returns an unused positive lease id that looks random. It is derived from the log index, so that every
+// member chooses the same id.
 LeaseId unused_lease_id(const LeaseTable& leases, std::uint64_t index) {
     constexpr std::uint64_t kGoldenRatio = 0x9e3779b97f4a7c15ULL;
     for (std::uint64_t seed = index;; ++seed) {

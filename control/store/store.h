@@ -140,8 +140,8 @@ class Store {
         std::uint64_t newest_bytes = 0;  // without history
     };
 
-    // Returns the size of the keys with the prefix `folder`, which must end with '/'. The first call scans
-    // these keys. From then on, the store keeps that prefix's totals up to date.
+    // Returns the size of the keys with the prefix `key_prefix`, which must end with '/'. The first call
+    // scans these keys. From then on, the store keeps that prefix's totals up to date.
     Usage usage(const std::string& key_prefix);
 
     // Returns all changes from max(compacted(), 1) on, in order, preceded by those not yet collected.

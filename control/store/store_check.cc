@@ -57,7 +57,8 @@ struct Writes {
 
     bool deletes_key(const std::string& key) const {
         return std::any_of(deletes.begin(), deletes.end(), [&](const KeyRange& range) {
-            // An end of "\0" does not count as unbounded. etcd behaves the same, and a client may rely on it.
+            // Elsewhere, a range end of "\0" means no upper bound, but not in this check. etcd has the same
+            // quirk, and a client may rely on it.
             return range.single() ? key == range.key : key >= range.key && key < range.end;
         });
     }

@@ -89,8 +89,8 @@ void Store::bump_revision(std::int64_t revisions) {
 void Store::collect(std::size_t records) {
     if (!collecting() || pinned()) return;
 
-    // Phase 1: drop the predecessor of each record below compacted(), because reads can no longer see it. The
-    // key's even older records have already been dropped.
+    // Phase 1: for each record below compacted(), drop the previous record of the same key, which no read can
+    // see any longer. Any older records of that key have already been dropped.
     for (; !history_.empty(); --records) {
         Record* record = history_.front();
         if (record->mod() >= compacted_) break;

@@ -52,7 +52,8 @@ std::size_t limit_of(const RangeRequest& request) {
 
 Status Store::check(const RangeRequest& request, const Limits& limits) {
     if (request.range.key.empty()) return Status::kEmptyKey;
-    // One extra byte is allowed, because the successor of the longest key is that key plus a zero byte.
+    // A bound may be one byte longer than the longest key, because clients append a zero byte to a key to
+    // continue right after it.
     const std::size_t bound_bytes_max = limits.key_bytes_max + 1;
     const bool large =
         request.range.key.size() > bound_bytes_max || request.range.end.size() > bound_bytes_max;

@@ -82,8 +82,9 @@ void Transaction::plan(const PutRequest& put) {
     planned_.put(put.key, keeps_value ? before->fields().value.size() : put.value.size());
 }
 
-// The estimate adds all earlier puts in the range to the stored keys that no earlier write touches. That sum
-// is an upper bound of the response, for any order and limit.
+// Adds an upper bound for this range to the estimated response size. The bound counts the stored keys that
+// the transaction's earlier writes do not touch, plus all of its earlier puts in the range. That holds for
+// any sort order and limit.
 void Transaction::plan(const RangeRequest& range) {
     const bool newest = range.revision.value <= 0;
     const Store::Found found = store_.find(range, newest ? &planned_ : nullptr);
@@ -167,7 +168,8 @@ DeleteResponse Transaction::erase(const DeleteRequest& request) {
 
 RangeResponse Transaction::range(const RangeRequest& request) const {
     RangeRequest resolved = request;
-    // The transaction's own changes are above revision_, so it reads the newest records.
+    // Read the newest records rather than those at the store's revision. The transaction must see its own
+    // writes, which have a higher revision.
     if (resolved.revision.value <= 0) resolved.revision = {INT64_MAX};
     return store_.range_at(resolved);
 }

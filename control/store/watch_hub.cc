@@ -71,7 +71,8 @@ bool WatchHub::wants(const Watcher& watcher, const Record& record) {
 void WatchHub::wake_for_change(const Record& record, const Ids& ids) {
     for (const WatchId id : ids) {
         Watcher& watcher = watchers_.at(id.value);
-        // An unsynced watcher finds the change later, in the history.
+        // Skip a watcher that is already behind (not synced). It will find this change when it
+        // reads the history.
         if (!watcher.synced || !wants(watcher, record)) continue;
         if (record.mod() < watcher.next) continue;
         watcher.synced = false;
@@ -97,7 +98,8 @@ void WatchHub::applied(std::span<const Record* const> events) {
 
 void WatchHub::restored(Revision before, const Store& store) {
     for (auto& [id, watcher] : watchers_) {
-        // A synced watcher keeps its position only if it started in the future.
+        // A synced watcher has seen everything up to `before`, so it continues after that revision, unless it
+        // asked to start at an even later one.
         if (watcher.synced) watcher.next = std::max(watcher.next, before + 1);
         watcher.synced = watcher.next > store.revision();
         if (!watcher.synced) wake({id}, watcher);
@@ -165,7 +167,8 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
         const Record::Fields fields = record->fields();
         const bool wanted = watcher.request.range.contains(fields.key) && wants(watcher, *record);
         const bool same_revision = !batch.events.empty() && record->mod() == last_event_revision;
-        // A batch may end in the middle of a revision only if the next fragment will carry this change.
+        // The events of one revision normally stay in one batch. Split them only if the watcher accepts
+        // fragments and wants this change, which guarantees that the next fragment is not empty.
         const bool may_stop = !same_revision || (watcher.request.fragment && wanted);
         if (may_stop && (bytes >= options_.batch_bytes || scanned >= options_.scan_max)) break;
         ++scanned;

@@ -6,8 +6,8 @@
 // unsynced watcher reads history from its position, whether it started in the past, was slow or was just
 // woken. A client that does not read costs 100 bytes.
 //
-// If compaction overtakes a position, the watcher is canceled with the compacted revision, as in etcd. The
-// client then rereads the range and watches from there. If the shell drains the hub before it applies a
+// If compaction passes a watcher's position, the watcher is canceled with the compacted revision, as in etcd.
+// The client then rereads the range and watches from there. If the shell drains the hub before it applies a
 // compaction, only watchers that are actually slow are canceled.
 //
 // Invariants
@@ -123,8 +123,8 @@ class WatchHub {
     void applied(std::span<const Record* const> events);
 
     // A snapshot has replaced a store that was at revision `before`. The changes in between never passed
-    // through applied(), so watchers read them from the new history. Watchers that its compaction has
-    // overtaken are canceled.
+    // through applied(), so watchers read them from the new history. A watcher is canceled if that history no
+    // longer reaches back to its position.
     void restored(Revision before, const Store& store);
 
     // Dequeues the watcher that has been ready longest, or returns nothing if none is ready. The shell must

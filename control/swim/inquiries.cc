@@ -26,8 +26,8 @@ constexpr std::size_t kInquiriesMax = 64;
 
 }  // namespace
 
-// Pinging the ring neighbor ensures that every member is pinged each second. Pinging a random member detects
-// network partitions that do not separate neighbors.
+// Starts inquiries about the next member in the ring, and about one random member. The first ensures that
+// every member is pinged each second. The second detects network partitions that do not separate neighbors.
 void Swim::start_round() {
     for (std::size_t index = living_.index_of(self_.id) + 1;; ++index) {
         const Member& neighbour = living_.at(index);
@@ -64,7 +64,8 @@ void Swim::step_inquiry(Inquiry& inquiry) {
     if (inquiry.refused || inquiry.steps >= kWitnessSteps)
         report(inquiry, inquiry.refused ? ProbeResult::kRefused : ProbeResult::kTimedOut);
 
-    // Every other step uses TCP. A helper starts with TCP, and the requester waits for one step.
+    // Every other step also probes by TCP. A helper does so in its first step, while a requester gives UDP
+    // one step to succeed first.
     const bool uses_tcp = (inquiry.steps - inquiry.own_since.value_or(-1)) % 2 != 0;
     if (!uses_tcp) return;
     effects_.probe.push_back({target, inquiry.number});
@@ -103,8 +104,9 @@ void Swim::report(const Inquiry& inquiry, ProbeResult finding) {
 
 void Swim::on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now) {
     now_ = now;
-    // If TCP succeeds while a requester's UDP ping has gone unanswered for a whole step, UDP may be blocked.
-    // This does not apply to a helper, which sends both probes at the same time.
+    // Count a success by TCP as a sign that UDP is blocked, but only if this member began the inquiry as its
+    // requester. Its UDP ping has then gone unanswered for a whole step. A helper sends both probes at the
+    // same time, so TCP may simply have been faster.
     const auto found = inquiries_.find(member);
     if (finding == ProbeResult::kAcked && found != inquiries_.end() && found->second.number == number &&
         found->second.own_since == 0)
@@ -163,8 +165,8 @@ void Swim::conclude(Inquiry& inquiry) {
     // The target is still in living_, because store() ends an inquiry at any change of its target.
     Member dead = *living_.find(id);
     dead.state = State::kDead;
-    // If the target is only paused, it reads this message as soon as it resumes and announces that it is
-    // alive.
+    // Tell the target too. If it is only paused, it reads this message as soon as it resumes, and announces
+    // that it is alive.
     send({id, dead.address}, {.kind = Message::Kind::kNews, .members = {dead}});
     // The death is gossiped only if a helper has confirmed it.
     merge_member(std::move(dead), inquiry.witness.has_value());

@@ -34,8 +34,7 @@ EndpointMark Marks::successor(EndpointMark mark) const {
         history.insert(history.end(), old.versions.begin() + 1, old.versions.end());
     }
 
-    // Sort so that, if the version vector fills up, it drops the authors whose marks were replaced longest
-    // ago.
+    // Put the most recent versions first. If the version vector fills up, the oldest ones are then left out.
     std::stable_sort(history.begin(), history.end(),
                      [](const auto& a, const auto& b) { return a.count > b.count; });
     seen.insert(seen.end(), history.begin(), history.end());

@@ -1,8 +1,8 @@
 // Implements Swim's prober: the one member of a service that health-checks endpoints, and sends the results
 // to the others.
 //
-// Results go straight to the members of the service. They are resent at each interval, so gossiping them
-// would crowd out all other news.
+// The prober sends its results directly to each member of the service, instead of gossiping them. Results are
+// resent after every health check, so as gossip they would crowd out all other news.
 #include <utility>
 
 #include "control/swim/swim.h"
@@ -49,8 +49,9 @@ void Swim::send_health_results() {
 }
 
 void Swim::on_health_results(const Message& message) {
-    // Older results are ignored. A prober ignores all results, because two probers that relied on each other
-    // would both stop checking.
+    // Ignore results that are older than the last ones received. Also ignore all results while this
+    // member considers itself the prober. Otherwise two probers could each rely on the other's results,
+    // and both stop checking.
     if (message.clock < health_results_clock_ || prober() == self_.id) return;
     health_results_clock_ = message.clock;
     for (const auto& [subject, healthy] : message.health_results)

@@ -17,21 +17,23 @@ constexpr Duration kRound = 1s;
 constexpr Duration kNewsEvery = 200ms;
 constexpr std::size_t kFanOut = 3;
 constexpr std::size_t kLeaveFanOut = 8;
-// Bounds the queue of news. An evicted item still spreads by full exchanges.
+// Bounds the queue of changes to gossip ("news"). An evicted item still spreads when two members exchange
+// their full state. swim.h defines the terms.
 constexpr std::size_t kNewsMax = 256;
 constexpr Duration kDeadKept = 24h;
 constexpr Duration kLeftKept = 5min;
 
-// A full exchange starts when mismatch_score_ reaches this value. An Ack with a different digest adds 2, and
-// a matching one subtracts 1. So news has three seconds to arrive before a full exchange starts.
+// A full exchange starts when mismatch_score_ reaches this value. An Ack whose digest of the member table
+// differs from this member's adds 2, and a matching one subtracts 1. At two Acks per second, gossip has about
+// three seconds to resolve a difference first.
 constexpr int kMismatchScoreMax = 14;
 
-// UDP counts as blocked when tcp_only_score_ reaches this value. An ack by TCP alone adds 2, and one by UDP
-// subtracts 1. So blocked UDP shows after eight seconds.
+// UDP counts as blocked when tcp_only_score_ reaches this value. A probe that succeeds only by TCP adds 2,
+// and an Ack by UDP subtracts 1. At two probes per second, blocked UDP is detected after about eight seconds.
 constexpr int kTcpOnlyScoreMax = 30;
 
-// A repair is a full exchange after differing digests. The pause between repairs grows with the number of
-// members, so their bandwidth stays constant.
+// A repair is a full exchange that differing digests have triggered. Its size grows with the number of
+// members, so the pause between repairs grows too, which keeps their bandwidth constant.
 constexpr Duration kRepairDelayPerMember = 10ms;
 
 // All members together ping each seed or dead member about this often per second.
@@ -195,8 +197,8 @@ void Swim::merge_all(const Message& message) {
     const bool spreads = !alone();
     for (const Member& member : message.members) {
         if (message.kind == Message::Kind::kState && member.state != State::kAlive && member.id != self_.id) {
-            // The death of an unknown member is ignored. Otherwise members would pass dead members back and
-            // forth forever.
+            // In a full exchange, ignore a departed member that is not known as alive here. Otherwise members
+            // would keep reminding each other of departed members, and never forget them.
             const Member* const known = living_.find(member.id);
             if (known == nullptr || !overrules(member, *known)) continue;
             if (member.state == State::kDead) {
@@ -212,7 +214,8 @@ void Swim::merge_all(const Message& message) {
         if (marks_.take(entry, now_) && spreads) spread(entry);
     }
 
-    // The first contact with another member fixes this member's rank in the choice of the prober.
+    // Record when this member first met another member. The member of a service that joined first becomes its
+    // prober (prober.cc).
     if (self_.joined != 0 || alone()) return;
     self_.joined = ++clock_;
     raise_incarnation();
@@ -223,7 +226,8 @@ void Swim::merge_all(const Message& message) {
 void Swim::merge_member(Member member, bool spreads) {
     if (member.id == self_.id) {
         if (member.state == State::kAlive) return;
-        // The sender has missed an earlier refutation.
+        // This member has already refuted that report, but the sender has missed the refutation.
+        // Gossip it again.
         if (!overrules(member, self_)) {
             spread(self_);
             return;
@@ -234,8 +238,8 @@ void Swim::merge_member(Member member, bool spreads) {
         return;
     }
 
-    // Another member with this process's address must be its predecessor. Only this process can know that, so
-    // it announces that the predecessor has left.
+    // A member with this process's address must be an earlier process that has exited. Only this process can
+    // be sure of that, so it announces that the earlier process has left.
     if (member.address == self_.address && member.state == State::kAlive) {
         member.state = State::kLeft;
         member.ready = false;
@@ -251,7 +255,8 @@ void Swim::merge_member(Member member, bool spreads) {
     effects_.notes.push_back(
         {same_state ? Effects::Note::Kind::kDetails : Effects::Note::Kind::kState, member});
     store(member);
-    // A member with the same name is usually this sidecar's dead predecessor.
+    // Probe a member that has this member's name. It is usually this sidecar's previous process, which the
+    // probe then finds dead.
     if (member.state == State::kAlive && has_same_name(member)) inquire(member, /*own=*/true);
     if (spreads) spread(std::move(member));
 }

@@ -1,5 +1,6 @@
-// Exchanges a VersionStatus among the members of one service. A member's record does not carry the status,
-// because each rollout would then cause as much news as the service has members.
+// Lets the members of one service tell each other which config version they serve (VersionStatus). The status
+// is not part of a member's gossiped record, because each rollout would then change the record of every
+// member of the service, and flood the cluster with news.
 //
 // Commits spread by push and pull with random members (Demers et al., "Epidemic Algorithms", 1987). Each
 // member that is registered in the control plane also watches its successors in the ring, up to the next
@@ -80,7 +81,8 @@ void Swim::exchange_versions() {
 
 void Swim::watch_successors() {
     std::map<Id, Watched> before = std::exchange(watched_, {});
-    // The watched list grows gradually, because the next member is usually registered, which ends the list.
+    // Let the list of watched members roughly double with each tick, instead of asking all successors at
+    // once. The list ends at the first registered member, which is usually the very next one.
     const std::size_t size_max = version_.registered ? 2 * before.size() + 1 : 0;
     const std::uint64_t interval = kIdleTicks + before.size() / kWatchDatagramsMax;
     std::size_t sent = 0;

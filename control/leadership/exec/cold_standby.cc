@@ -9,11 +9,12 @@
 namespace outrider::leadership {
 namespace {
 
-// A standby can take over after a single crash, so only repeated failures or a failed start need an operator.
+// Raise an alert after this many failures in a row. A single crash needs no operator, because a standby takes
+// over. A failed start is reported at once.
 constexpr unsigned kFailuresToReport = 2;
 
-// The alert expires after this time, because a member that never leads again has no way to show that its
-// program works.
+// The alert about repeated failures expires after this time. A member that never leads again never runs its
+// program, so it could not otherwise clear the alert.
 constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
 
 // How long to wait after the SIGKILL that follows the stop timeout. Only a process that is stuck in the
@@ -23,8 +24,8 @@ constexpr Duration kKillWaitMax = std::chrono::seconds(5);
 // The interval between probes while the port is in use.
 constexpr Duration kProbeAgainAfter = std::chrono::seconds(1);
 
-// A program dies with its wrapper. If the wrapper has been silent for this long, it is the likely cause of a
-// failed health check.
+// If a health check fails and the wrapper has been silent for this long, blame the wrapper. It has probably
+// died, which also kills its program.
 constexpr Duration kWrapperSuspectAfter = 5 * kReportInterval;
 constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
 
@@ -62,8 +63,9 @@ WrapperOrder ColdStandby::on_report(const WrapperReport& report, const OwnTerm& 
     update_sighting(idle_, report.wrapper, idle);
     update_sighting(stray_, report.wrapper, report.running && !own);
     if (!report.leaving) count_wrappers(report.wrapper);
-    // A wrapper that is stopped cleanly is usually being replaced by a deploy, which waits for this member to
-    // be ready. A wrapper that crashes sends no such report, so a release that crashes stays unready.
+    // Forget a failed start when the wrapper shuts down cleanly. That usually means that a deploy is
+    // replacing the wrapper, and the deploy waits for this member to become ready. A wrapper that crashes
+    // sends no such report, so the member stays unready if the new release crashes.
     if (report.leaving && !report.running) start_failed_ = false;
 
     if (own) return on_own_report(report);
@@ -73,7 +75,8 @@ WrapperOrder ColdStandby::on_report(const WrapperReport& report, const OwnTerm& 
     stop_timeout_ = report.stop_timeout;
     if (!idle || own_term_.token == 0 || own_term_.releasing || !may_lead() || !port_probed()) return {};
 
-    // The probe is abandoned, because a later response may come from the new program.
+    // Ignore the result of any port probe that is still in flight, because the program that starts now
+    // could respond to it.
     probing_ = false;
     used_token_ = own_term_.token;
     program_ = Program{.wrapper = report.wrapper, .token = used_token_, .ordered_at = now};
@@ -88,8 +91,9 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
     // be on its way to the wrapper.
     const bool has_order = report.token == program.token;
     if (!report.running && (has_order || report.leaving)) {
-        // Renewals normally leave more than half of the lease. If much less is left, the wrapper has killed
-        // the program, which is not the program's failure.
+        // Renewals normally keep more than half of the lease remaining. If less than a third remains, assume
+        // that the wrapper killed the program because the lease was running out. That does not count as a
+        // failure of the program.
         const bool lease_ran_out = program.granted_until - now_ < lease_ / 3;
         if (!report.leaving && !lease_ran_out) fail("it exited");
         end_program();
@@ -103,8 +107,9 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
     }
 
     if (program.token != own_term_.token) return {};
-    // The wrapper has not confirmed the start, so do not extend its lease. Either it confirms that it will
-    // never start this program, or its lease runs out.
+    // The program must stop, but the wrapper has not confirmed that it got the order to start. Do not extend
+    // the wrapper's lease. The wait then ends when the wrapper confirms that it will never start the program,
+    // or when the lease runs out.
     if (program.stopping && !has_order)
         return {.action = WrapperOrder::Action::kStop, .token = program.token};
     program.granted_until = std::max(program.granted_until, own_term_.until);
@@ -173,8 +178,9 @@ void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
     }
 }
 
-// A leader whose program does not become healthy ends its term after the start timeout. So only a longer term
-// shows that the other member's program works.
+// Forgets this member's failed start once another member has led for long enough to show that the program
+// works. A short term shows nothing, because a leader whose program never becomes healthy still leads until
+// its start timeout.
 void ColdStandby::on_other_term(Duration lasted) {
     if (lasted >= std::max(kForgivenAfter, start_timeout_ + stop_timeout_ + lease_)) start_failed_ = false;
 }
@@ -201,8 +207,8 @@ void ColdStandby::end_program() {
     program_.reset();
 }
 
-// Returns the time by which the program has certainly exited. The other members wait for the leader's lease
-// plus the drift allowance, and that margin gives a killed program time to exit.
+// Returns the time by which the program has certainly exited. The wrapper kills the program before its lease
+// ends. The drift allowance, for which the other members also wait, gives the killed program time to exit.
 Instant ColdStandby::gone_at() const {
     return program_->granted_until + drift(lease_);
 }

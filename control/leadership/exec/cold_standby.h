@@ -118,7 +118,7 @@ class ColdStandby {
         return program_ && program_->started && !program_->stopping && program_->ready != false;
     }
 
-    // True once the program of this lead is healthy.
+    // True once the program of this term is healthy.
     bool serves() const { return phase() == Phase::kServing; }
 
     // True from the order to start a program until that program is certainly gone.

@@ -5,7 +5,8 @@
 namespace outrider::leadership {
 
 namespace {
-// SIGKILL needs this time on a busy machine, however short the lease is.
+// SIGKILL is sent at least this long before the lease ends, even if the lease is short. On a busy machine, a
+// killed program needs this time to exit.
 constexpr Duration kKillMarginMin = std::chrono::milliseconds(50);
 }  // namespace
 
@@ -119,8 +120,8 @@ Instant Wrapper::lease_kill_at() const {
     return run_.lease_ends - std::max(run_.lease_longest / 10, kKillMarginMin);
 }
 
-// SIGTERM cannot be undone, so it is sent late in the lease. This lets the program survive a sidecar that
-// stalls for a third of the lease.
+// Returns when to send SIGTERM if the lease is not extended. SIGTERM cannot be undone, so it is sent as late
+// as is practical. The program then survives if the sidecar stalls for a third of the lease.
 Instant Wrapper::lease_terminate_at() const {
     return lease_kill_at() - std::min(run_.lease_longest * 3 / 20, state_.stop_timeout);
 }

@@ -8,8 +8,9 @@
 namespace outrider::leadership {
 namespace {
 
-// The maximum number of reporters that a member probes as possible successors. In a large group, all members
-// probe the same ones.
+// A reporter is a member that reports its leader as unreachable. A member probes at most this many
+// reporters as possible successors. Members go through the reporters in name order, so in a large group
+// they all probe the same ones.
 constexpr std::size_t kSuccessorsMax = 4;
 
 // Returns for how long `condition` has held without a break, or a negative time if it does not hold. `since`
@@ -87,7 +88,8 @@ std::vector<std::string> Reachability::probe_targets(const Elections& elections,
     const bool served =
         settings_.partitioned || elections.leads ||
         (!elections.leaders.empty() && last_outcome_is(elections.leaders.front(), Outcome::kLeads));
-    // A member that is cut off from the election may know a former leader, so it looks for the present one.
+    // If no known leader has admitted requests for a whole lease, probe the other members to find the leader.
+    // This member may be cut off from the election, and know only a former leader.
     const bool searches = held_for(!served, unserved_since_, now) >= settings_.lease;
     const bool involved = !reporters_.empty() || !status_.unreachable.empty();
 
@@ -104,13 +106,15 @@ std::vector<std::string> Reachability::probe_targets(const Elections& elections,
     return out;
 }
 
-// Rebuilds status_. With backend = "control", each change of a status is a write to the control plane. So
-// successful probes are listed only while a member is unreachable or has stepped down.
+// Rebuilds status_. Successful probes are listed only while a member is unreachable or has stepped down.
+// This keeps the status stable, which matters with backend = "control", where each change is a write to
+// the control plane.
 void Reachability::compose_status(const Elections& elections, const MemberStatuses& others) {
     ReachStatus out;
     out.ineligible = status_.ineligible;
     for (const std::string& leader : elections.leaders) {
-        // A leader that refuses the secret is not reported, or another service's sidecar could depose it.
+        // Do not report a leader that refuses this member's secret. This sidecar may belong to another
+        // service, and must not be able to depose that leader.
         if (links_[leader].lost && last_outcome_is(leader, Outcome::kFailed)) out.unreachable.insert(leader);
     }
     for (const std::string& reporter : reporters_)
@@ -134,8 +138,8 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
     if (held_for(!unheard.empty(), unheard_since_, now) >= settings_.lease)
         return Problem{Problem::Kind::kUnheard, unheard};
 
-    // With partitions, every member may fail to reach some leader. All members then stay ready, to serve the
-    // partitions that work.
+    // With partitions, become unready only if some other member reaches all of its leaders. If every member
+    // fails to reach some leader, they all stay ready, so that the working partitions are still served.
     const bool unready =
         !settings_.partitioned || std::any_of(others.begin(), others.end(), [](const auto& other) {
             return other.second.reach.port != 0 && other.second.reach.unreachable.empty();
@@ -145,8 +149,9 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
         if (last_outcome_is(leader, Outcome::kRefused))
             return Problem{Problem::Kind::kRefused, leader, unready};
 
-        // An acknowledgment shows that the leader is unreachable rather than dead: to send one, it must have
-        // outlived a whole lease of failed probes.
+        // Distinguish an unreachable leader from a dead one. The leader is alive if this member still hears
+        // its renewals, or if its status lists this member as a reporter. It can only have added that entry
+        // after a whole lease of failed probes.
         const auto status = others.find(leader);
         const bool acknowledged =
             status != others.end() && status->second.reach.reporters.contains(settings_.self);
@@ -173,15 +178,16 @@ std::string Reachability::unheard_leader(const Elections& elections, const Membe
     return {};
 }
 
-// If this leader must step down now, returns the reporter that the most members reach, and
-// doubles the backoff.
+// Returns the successor if this leader must step down now, and nothing otherwise. The successor is the
+// reporter that the most members can reach. Each step-down doubles the backoff before the next one.
 std::optional<std::string> Reachability::find_successor(const MemberStatuses& others, Instant now) {
     const auto forwards = [](const auto& other) { return other.second.reach.port != 0; };
     const auto running = static_cast<std::size_t>(std::count_if(others.begin(), others.end(), forwards));
     const Duration reported =
         held_for(!reporters_.empty() && reporters_.size() >= running, reported_since_, now);
     if (now - stepped_down_at_ > 4 * kBackoffLeasesMax * settings_.lease) backoff_ = Duration(0);
-    // The wait lets the probes of successors end, and lets outdated reports be withdrawn.
+    // Wait first, so that the probes of possible successors can finish, and outdated reports can be
+    // withdrawn.
     if (reported < probe_timeout(settings_.lease) + backoff_) return {};
 
     std::string best;

@@ -67,7 +67,8 @@ class Reachability {
         // The caller probes each of these members, and passes each result to on_probe().
         std::vector<std::string> probe{};
 
-        // This member must hand over urgently to the named one. With partitions, status().aside is set too.
+        // This member must hand over urgently to the named one. With partitions,
+        // status().ineligible is set too.
         std::optional<std::string> step_down_for{};
     };
 

@@ -8,8 +8,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// A planned handover waits up to max_staleness for a successor, because an eligible replica can be that far
-// behind. This is the lower bound on that wait.
+// The lower bound on how long a planned handover waits for a successor to catch up. The wait is normally
+// max_staleness, because an eligible replica can be that far behind.
 constexpr Duration kSuccessorWaitMin = 1s;
 
 constexpr Duration kCheckIntervalMin = 10ms;
@@ -65,8 +65,8 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
 
     out.knows_positions = knows_positions();
     if (input.leader != 0 && group_has_positions(input)) {
-        // The leader's lease may end between two steps. This member must not campaign then, until campaign()
-        // has compared the members' positions.
+        // Forbid campaigning in advance, because the leader's lease may end before the next step. campaign()
+        // allows it again after comparing the members' positions.
         out.may_campaign = false;
         wake_by(out, input.leader_until);
         wake_by(out, now + settings_.max_staleness / 4);  // the next sample
@@ -94,15 +94,17 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
 
 void Succession::lead(const Input& input, Instant now, Decision& out) {
     const Position last = reported_.highest;
-    // If health checks carry no position, a follower cannot prove that it is keeping up, so no position is
-    // required. The required position does not advance during a handover. Otherwise, if a drain timed out
-    // waiting for a successor, no member could campaign afterward.
+    // Record the leader's position, from which the position required of a successor is derived. If health
+    // checks carry no position, require none, because a follower could not prove that it is keeping up.
+    // During a handover, do not raise the requirement. If the handover ended before any member had caught up,
+    // no member could campaign afterward.
     if (!input.handover || heard_.leader != term_)
         on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
 
-    // Track the gap only with positions from earlier terms. The service may still be applying older writes,
-    // and a write from this term does not show that it has them.
+    // The gap consists of the writes of earlier leaders that this service is missing. It closes as the
+    // service applies those writes. A position from the current term does not count, because a new write does
+    // not show that the service has the older ones.
     if (last.token < term_) gap_.position = std::max(gap_.position, last);
     if (gap_.position < gap_.known && now < gap_until_) out.gap = gap_;
 
@@ -128,7 +130,8 @@ void Succession::handover(const Input& input, Instant now, Decision& out) {
     const bool urgent = input.handover == Handover::kUrgent || stands_still;
     const Duration wait =
         urgent ? kUrgentWait : std::clamp(settings_.max_staleness, kSuccessorWaitMin, kSuccessorWaitMax);
-    // An aborted write may have taken effect, so the leader first asks its own service.
+    // Ask the leader's own service for its position first. An aborted write may have taken effect without its
+    // position being reported.
     if (!inquiry_ || !inquiry_->checked) inquire(now, out);
     const Instant since = inquiry_->since;
     const bool forced = input.transfer && input.transfer->force;
@@ -195,8 +198,8 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
 }
 
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
-    // The time for comparing positions restarts when a network partition ends, so the members on its other
-    // side can respond.
+    // The time for comparing positions runs only while this member hears a majority. It starts again after a
+    // network partition, so that the members on the other side have time to publish their positions.
     const bool connected = hears_majority(input);
     vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
     for (const auto& [name, status] : input.others) {
@@ -231,7 +234,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     }
 
     Instant compare_until = *vacant_since_ + settings_.lease / 10;
-    // No member remembers a leader, so the whole group is starting. Its members rarely start together.
+    // If no member remembers a leader, the whole group is starting. Wait longer for the other members'
+    // positions, because members rarely start at the same moment.
     if (heard_.leader == 0 && first_checked_at_)
         compare_until = std::max(compare_until, *first_checked_at_ + settings_.lease);
     if (now < compare_until) {
@@ -252,8 +256,8 @@ bool Succession::knows_positions() const {
     return reported_.latest != Position{} || heard_.last != Position{};
 }
 
-// Also checks the other members' statuses, because a replica that is cut off from the leader's machine may
-// have seen neither a write nor a response to its polls.
+// Returns whether the group's service reports positions. The other members' statuses count too, because a
+// member that is cut off from the leader may never have seen a position itself.
 bool Succession::group_has_positions(const Input& input) const {
     return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
                const std::optional<SuccessionStatus>& succession_status = other.second.succession_status;
@@ -289,11 +293,12 @@ void Succession::on_checked(std::optional<Position> position, Instant now) {
     const std::optional<Instant> asked = std::exchange(checking_since_, std::nullopt);
     if (!inquiry_ || asked < inquiry_->since) return;
 
-    // Some services report no position in health checks. The latest position in any other response then
-    // counts.
+    // Some services report no position in health checks. For those, use the latest position from any
+    // other response.
     position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
-    // The service lost writes in this member's term, and may have written on top of the old data. That
-    // position must not outrank the replicas that have the lost writes.
+    // If the service lost writes during this member's term, it may since have made new writes on top of the
+    // old data. Those carry the newest token, so they would outrank the replicas that still have the lost
+    // writes. Prevent that by using the token of the highest position before the loss.
     if (reported_.fell_to && position_ && position_->token == term_)
         position_->token = reported_.highest.token;
 
@@ -324,8 +329,8 @@ void Succession::merge_leader_position(const LeaderPosition& news) {
     heard_.required = std::max(heard_.required, std::min(news.required, heard_.last));
 }
 
-// Lowers the required positions to the new leader's. Any writes that it does not have are lost, so members no
-// longer need them.
+// Records a new leader, and lowers the required position to that leader's position. Writes that the new
+// leader does not have are lost, so a future candidate does not need them either.
 void Succession::replace_leader(Token leader, Position last) {
     heard_ = {.leader = leader, .last = last, .required = std::min(heard_.required, last)};
     for (Sample& sample : samples_)

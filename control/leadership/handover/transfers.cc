@@ -10,8 +10,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// How long the leader waits before it refuses a transfer, so that a member that has just become healthy can
-// report it.
+// If a transfer has no eligible target, the leader waits this long before refusing it. A member that has just
+// become healthy needs time to publish its status.
 constexpr Duration kStatusGrace = 500ms;
 
 // The same grace period for a Kubernetes Lease, where the leader's request and a member's response each take
@@ -24,15 +24,18 @@ constexpr Duration kAnnounceMax = 250ms;
 // A command fails after this time if the leader accepts its transfer and no result follows.
 constexpr Duration kTransferMax = 1h;
 
-// Each refused transfer may have paused writes, so a failed leader tries less and less often.
+// After /health/fail, the leader keeps trying to transfer leadership. It backs off between attempts, because
+// each attempt may pause writes even if it is refused.
 constexpr Duration kStepDownBackoffMin = 5s;
 constexpr Duration kStepDownBackoffMax = 5min;
 
-// Without statuses, a failed member campaigns after a vacancy of this length. Any other member takes a vacant
-// Lease much sooner, and the default `hold` covers the wait.
+// With a Kubernetes Lease, a failed member (one that received /health/fail) campaigns only after the group
+// has had no leader for this long. Any other member would take the Lease much sooner. The default `hold` is
+// long enough for requests to outlast this wait.
 constexpr Duration kLastResortWait = 1s;
 
-// A member whose store fails campaigns this much later than the others, but before a failed member.
+// A member whose idempotency key store is failing delays its campaign by this time. It thus campaigns after
+// the healthy members, but before a failed member.
 constexpr Duration kHeadStart = 500ms;
 
 constexpr std::size_t kSeenIdsMax = 256;
@@ -122,7 +125,8 @@ void Transfers::begin_request(const TransferCommand& command, const Input& input
     own_transfer_ = OwnRequest{
         .request = {.leader = input.token, .to = command.to, .force = command.force, .id = new_request_id()},
         .leader = input.leader};
-    // Without a leader only the target can act, so the request stays until the election has ended.
+    // If there is no leader to accept the request, the target has to see the request itself. Keep publishing
+    // it until the election has ended.
     own_transfer_->waits = command.waits || input.token == 0;
     own_transfer_->deadline = now + 2 * reply_time(lease_);
 }
@@ -226,7 +230,8 @@ bool Transfers::reply_is_obsolete(const Input& input, Instant now) {
                deadline_passed(replied_at_ + 4 * reply_time(lease_), now);
     if (same_term) return !input.hands_over;
 
-    // An accepted reply outlasts its term, because it makes the other members wait for the target.
+    // Keep an accepted reply after the term has ended, because it tells the other members to let the target
+    // campaign first.
     return !awaited_ || input.leads;
 }
 
@@ -267,8 +272,8 @@ void Transfers::decide_offer(const Input& input, Instant now, Decision& out) {
         return;
     }
     const std::string silent = unconfirmed(input);
-    // After the deadline, refuse even a confirmed offer, because a leader that was frozen would be reading
-    // stale confirmations.
+    // After the deadline, refuse the transfer even if it is confirmed. This process may have been frozen, in
+    // which case the confirmations are stale.
     const bool late = deadline_passed(replied_at_ + 2 * reply_time(lease_), now);
 
     if (const std::string why = objection(input); !why.empty()) {
@@ -349,8 +354,8 @@ void Transfers::learn_successor(const Input& input, Instant now, Decision& out) 
         out.campaigns = request.to == self_;
     };
 
-    // A forced request that was made without a leader has no reply. It counts only while a member still
-    // publishes it.
+    // A forced request that was made while the group had no leader never gets a reply. Such a request counts
+    // only for as long as its requester publishes it.
     bool withdrawn = true;
     const auto read = [&](const std::optional<TransferReply>& reply, const TransferRequest* request) {
         if (reply && reply->stage == Stage::kAccepted && reply->request.leader >= awaited_term_ &&
@@ -383,7 +388,8 @@ void Transfers::learn_successor(const Input& input, Instant now, Decision& out) 
         awaited_.reset();
 }
 
-// Returns true if this member must not campaign yet: it waits for a transfer's target, or is failed.
+// Returns true if this member must not campaign yet, either because a transfer's target goes first, or
+// because this member has received /health/fail.
 bool Transfers::delays_campaign(const Input& input, Instant now) {
     if (awaited_ && awaited_->to != self_ && may_lead(awaited_->to, input)) {
         // A leader that stepped down because it was unreachable waits twice as long. If the target is missing
@@ -408,7 +414,8 @@ bool Transfers::gives_head_start(const Input& input, Instant now) {
     const auto is_better = [](const auto& other) {
         return other.second.may_lead && !fails(other.second.store);
     };
-    // While a Lease has a holder, this member must stay eligible, or it could not volunteer for a drain.
+    // With a Kubernetes Lease (no statuses), hold back only while the group has no leader. Otherwise this
+    // member could not volunteer as the successor of a leader that is draining.
     const bool yields = input.has_statuses ? std::ranges::any_of(input.others, is_better) : could_campaign;
     return yields && !(head_start_since_ && deadline_passed(*head_start_since_ + kHeadStart, now));
 }
@@ -444,8 +451,9 @@ bool Transfers::another_may_lead(const Input& input) const {
                        [](const auto& other) { return other.second.may_lead; });
 }
 
-// A candidate counts as the leader as soon as it proposes itself, but its proposal may still fail. Only its
-// own status proves that it has won.
+// Returns whether the known leader has really won its election. Members treat a candidate as the leader
+// as soon as it proposes itself, but the proposal may still fail. Only the candidate's own status proves
+// that it has won.
 bool Transfers::leader_is_certain(const Input& input) const {
     if (input.token == 0 || input.leads || !input.has_statuses) return input.token != 0;
     const auto leader = input.others.find(input.leader);

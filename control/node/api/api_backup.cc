@@ -82,8 +82,8 @@ void BackupCall::on_readable() {
 
 void BackupCall::begin_sending() {
     server_.add_stream(*this);
-    // etcdctl requires a multiple of 512 bytes before the SHA-256. So the backup begins with zeros as
-    // padding, which read_backup() skips.
+    // etcdctl requires the data before the SHA-256 to be a multiple of 512 bytes long. Pad the start of the
+    // backup with zeros, which read_backup() skips.
     if (is_grpc()) send_piece(std::string(kSectorBytes - file_bytes_ % kSectorBytes, '\0'));
     send_pieces();
 }

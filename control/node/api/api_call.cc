@@ -12,8 +12,8 @@
 namespace outrider::node {
 namespace {
 
-// A stream that requires a leader ends when two polls in a row find none, so an ordinary election does not
-// end it.
+// A client can ask for its stream to end when the node has no leader (requires_leader()). The stream ends
+// only if two polls in a row find no leader, so that it survives an ordinary election.
 constexpr Duration kLeaderPollInterval = std::chrono::seconds(1);
 constexpr unsigned kLeaderlessPollsMax = 2;
 constexpr std::size_t kOpenCallBytesMax = 4096;
@@ -67,8 +67,9 @@ bool ApiCall::accept_head() {
     }
     session_ = std::get<api::SessionUse>(use);
 
-    // A watch is not refused here, because etcd's clients would abandon it. Watches often reconnect during a
-    // short time without a leader, when their previous node stops and hands over.
+    // Refuse a call that requires a leader if there is none. Watches are exempt, because etcd's clients give
+    // up on a refused watch. That would be common: when a leader stops, its watches reconnect to other nodes
+    // just as the cluster is briefly without a leader.
     if (requires_leader() && call_ != api::Call::kWatch && !node().has_leader()) {
         refuse(api::kNoLeader);
         return false;
@@ -93,8 +94,8 @@ void ApiCall::check_leader() {
 }
 
 bool ApiCall::reserve(std::size_t bytes) {
-    // Calls that need no token are open to anyone, so their bodies are kept small. They never need a large
-    // one.
+    // Limit the body of a call that needs no token. Anyone can make such a call, and none of them
+    // needs a large body.
     if (api::is_open(call_) && bytes > kOpenCallBytesMax) return false;
 
     const std::uint64_t before = reserved_bytes_;
@@ -113,8 +114,8 @@ bool ApiCall::restricted() const {
 bool ApiCall::allowed(const api::Request& request) const {
     if (!restricted()) return true;
 
-    // Check access to the session too. If another caller could send a command in an operator's session, the
-    // operator's next write would look like a retry.
+    // Only operators may use an operator's ("reserved") session. Another caller could otherwise use up the
+    // next sequence number, and the operator's next write would be mistaken for a retry.
     const auto* const close = std::get_if<api::SessionClose>(&request);
     const store::SessionId session = close != nullptr
                                          ? api::session_from_name(close->name, node().identity().cluster_id)
@@ -133,7 +134,8 @@ bool ApiCall::allowed(const api::Request& request) const {
 store::Status ApiCall::admit(store::Command& command) {
     using store::Status;
     const Status status = node().store().admit(command, node().limits());
-    // A service within its share may write even to a full store, so kNoSpace is not final for a service.
+    // A service that is within its share of the store (control/api/shares.h) may write even if the store is
+    // full. For a service, continue with the check of its share despite kNoSpace.
     if (!is_service() || (status != Status::kOk && status != Status::kNoSpace)) return status;
     if (auto* grant = std::get_if<store::LeaseGrantRequest>(&command.request))
         return admit_lease(*grant) ? Status::kOk : Status::kNoSpace;
@@ -148,8 +150,8 @@ store::Status ApiCall::admit(store::Command& command) {
 // Counts the lease against the first of the caller's services that has capacity left. Returns false if there
 // is none.
 bool ApiCall::admit_lease(store::LeaseGrantRequest& grant) {
-    // Choose the id here so that the lease can be counted now, because the caller may disconnect before the
-    // response.
+    // If the client left the id to the server, choose it here, so that the lease can be counted right away.
+    // The id in the response would come too late if the client disconnected first.
     if (grant.id.value == 0) grant.id.value = static_cast<std::int64_t>(uv::random_seed() >> 1) | 1;
     const auto add_to = [&](const std::string& service) {
         return server_.shares().add_lease(server_.loop().now(), service, grant.id, node().store(),

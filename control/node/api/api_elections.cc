@@ -1,6 +1,7 @@
-// Serves the calls of locks and elections that wait (control/api/election.h). A candidate waits at the node
-// that its client called, which watches the preceding key. Nothing in the log depends on that node. If a
-// waiting client disconnects, its candidate is withdrawn.
+// Serves the lock and election calls that can block: Lock, Campaign and Observe (control/api/election.h). A
+// candidate waits at the node that its client called. That node watches the key of the candidate's
+// predecessor in line, and the Raft log does not record which node that is. If a waiting client disconnects,
+// its candidate is withdrawn.
 #include <optional>
 #include <utility>
 
@@ -10,7 +11,7 @@
 namespace outrider::node {
 namespace {
 
-// Returns true if the node may succeed later, with another leader.
+// Returns true if a retry at this node may succeed once the control plane has a leader again.
 bool awaits_leader(const api::Problem& problem) {
     return problem.code == api::Code::kUnavailable && problem.kind != api::Problem::Kind::kNodeStopped;
 }
@@ -164,9 +165,9 @@ void CampaignCall::on_refused(const api::Problem& problem) {
 
 // Responds if the candidate is first in line, and otherwise watches its predecessor and its own key.
 //
-// Unless `store_is_current`, this node may lag, and may have missed the expiry of the candidate's
-// lease. So a success first needs a linearizable read. A failure needs none, because a deleted key
-// never regains its place.
+// If `store_is_current` is false, this node may lag behind and not know that the candidate's lease has
+// expired. It must then do a linearizable read before it reports success. It can report a failure without
+// that read, because a deleted key never regains its place.
 void CampaignCall::check_turn(bool store_is_current) {
     watches_.clear();
     store::RangeRequest own;
@@ -234,7 +235,7 @@ class ObserveCall final : public ElectionCall {
 
 void ObserveCall::observe() {
     const auto& leader = std::get<store::RangeRequest>(*request_);
-    // There is no watch on the first call, or after a compaction has canceled it.
+    // Create the watch on the first call, and again after a compaction has canceled it.
     if (watches_.all().empty()) {
         store::WatchRequest watch;
         watch.range = leader.range;

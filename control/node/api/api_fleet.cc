@@ -1,4 +1,5 @@
-// Serves the fleet to clients on loopback: / and /fleet as a page, and /fleet.json.
+// Serves the overview of all services and sidecars (the fleet): as a web page at / and /fleet, and as JSON at
+// /fleet.json. Only clients on loopback may see it.
 #include <optional>
 #include <string>
 #include <vector>

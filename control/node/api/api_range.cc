@@ -1,5 +1,5 @@
-// Serves ranges. A small one gets its response at once. A large one advances in steps between the node's
-// other work, and as fast as its client reads.
+// Serves range requests. A small range gets its response at once. A large range is read and sent in steps,
+// between the node's other work and no faster than the client reads.
 #include <optional>
 #include <string>
 #include <utility>
@@ -10,8 +10,8 @@
 namespace outrider::node {
 namespace {
 
-// A reply's memory is counted again at this interval. It grows if the store compacts records that the reply
-// still holds for a slow client.
+// A reply's memory use is recounted at this interval. It can grow while a slow client is reading, because
+// records that the store has compacted count against the reply that still holds them.
 constexpr Duration kRecountInterval = std::chrono::seconds(1);
 
 // The inherited timer calls count_memory() periodically.

@@ -1,8 +1,9 @@
 // Selects a request's transport and handler from its request line and headers, and serves the plain HTTP
 // endpoints: /health, /metrics and so on.
 //
-// A pipelined request is routed when its headers arrive, but may start later. Routing therefore reads only
-// the request line and headers, and handlers read the node's state from on_request() on.
+// A pipelined request is routed as soon as its headers arrive, possibly before the earlier requests
+// have finished. Routing must therefore not read the node's state, and a handler must not do so
+// before on_request().
 #include <algorithm>
 #include <string>
 #include <utility>
@@ -80,7 +81,8 @@ class ImmediateCall final : public ApiCall {
     api::HttpResponse refusal_;
 };
 
-// Returns true if the host is an IP address, localhost or a configured name, which DNS rebinding cannot use.
+// Returns true if the host is an IP address, localhost or a configured name. A DNS rebinding attack cannot
+// pass this check, because its requests carry the attacker's own domain name.
 bool is_own_name(const config::ControlSettings& settings, std::string_view authority) {
     if (authority.starts_with('[')) return true;  // an IPv6 address
     const std::string_view host = authority.substr(0, authority.find(':'));
@@ -140,7 +142,8 @@ ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages
         return CallSetup{server, client, make_transport(server.loop(), client), call};
     };
 
-    // The fleet's page checks its clients more strictly by itself (control/page/local_client.h).
+    // The fleet page skips the cross-origin check below, because it has a stricter check of its own
+    // (control/page/local_client.h).
     if (is_fleet_request(head)) return new_fleet_call(setup_with(json_transport));
 
     const bool is_grpc = grpc::is_content_type(head.value_of("content-type"));

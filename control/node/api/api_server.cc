@@ -15,8 +15,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// This is the first etcd version whose progress notifications Kubernetes trusts
-// (control/store/stream_progress.h).
+// The etcd version that the node reports. Kubernetes relies on watch progress notifications
+// (control/store/stream_progress.h) only from this version on.
 constexpr std::string_view kEtcdVersion = "3.5.13";
 
 // Long calls run in steps for kStepsRound at a time. The loop then does other work for kStepsInterval.
@@ -49,12 +49,14 @@ http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std
     // etcd's clients use one connection, often with a stream for each watch. If a client reached the stream
     // limit, all its calls would hang, so that limit is set above the watch limit.
     limits.streams_max += static_cast<std::uint32_t>(watchers_max);
-    // etcd's clients send the endpoint as the user wrote it, such as a whole URL.
+    // Accept any :authority in gRPC requests. etcd's clients send the endpoint as the user wrote it, which
+    // may be a whole URL.
     limits.any_grpc_authority = true;
     limits.header_timeout = 10s;
     limits.idle_timeout = 300s;
     limits.body_idle_timeout = kSlowReader;
-    // A watch may be idle. Only output that is stalled for kSlowReader closes the connection.
+    // Require no minimum transfer rate, because a watch may be idle. The connection is closed only if pending
+    // output makes no progress for kSlowReader.
     limits.read_rate_min = 0;
     limits.pipelined_max = 64;
     limits.pipelined_first = limits.pipelined_max;
@@ -71,7 +73,8 @@ http2::Capacity port_capacity(bool pages_only, std::uint64_t clients_max, const 
     const std::uint64_t available = files.shared - spared;
     if (available < clients_max)
         log_info("the limit of {} open files allows {} client connections", files.all, available);
-    // A new client never evicts a busy connection, which may carry a watch or wait for a lock.
+    // At the connection limit, never close a busy connection to admit a new one. The busy connection may
+    // carry a watch, or be waiting for a lock.
     return {.connections_max = std::min(clients_max, available), .evicts_busy = false};
 }
 
@@ -189,7 +192,8 @@ void ApiServer::port_drained() {
 
 void ApiServer::candidacy_ended() {
     --candidacies_;
-    // The check is posted, because the end of the drain closes the node, which may be applying entries now.
+    // Post the check instead of running it here. Completing the drain closes the node, and the node may be in
+    // the middle of applying entries.
     if (candidacies_ == 0 && draining_) loop_.post([this] { port_drained(); });
 }
 
@@ -256,8 +260,8 @@ api::Status ApiServer::status() const {
 }
 
 std::vector<api::Member> ApiServer::members() const {
-    // Clients find the other members by these URLs. While this node has control.tls = "optional", another
-    // node may still run without TLS.
+    // Clients use these URLs to connect to the other members. With control.tls = "optional", list http://
+    // URLs, because some nodes may not have TLS yet.
     const bool plain = settings_.tls == tls::Mode::kOff || settings_.tls == tls::Mode::kOptional;
     const std::string scheme = plain ? "http://" : "https://";
 

@@ -10,7 +10,8 @@
 namespace outrider::node {
 namespace {
 
-// Bounds the watches of one stream, and so the work for a progress request and for the stream's end.
+// Limits the number of watches on one stream. A progress request and the end of the stream each have to
+// visit all of them.
 constexpr std::size_t kStreamWatchesMax = 10'000;
 
 // Splits the input into messages and handles them one at a time. The next message waits while the node works
@@ -140,8 +141,8 @@ class KeepAliveCall final : public StreamCall {
 
 // ---- watches ----
 
-// Serves a stream on which the client creates and cancels watches. They continue after the request's
-// body has ended.
+// Serves a stream on which the client creates and cancels watches. The watches keep running after the client
+// has finished sending its request body.
 class WatchCall final : public StreamCall, private WatchSet::Listener {
   public:
     using StreamCall::StreamCall;
@@ -231,8 +232,8 @@ void WatchCall::settle_progress(std::int64_t watch_id) {
     notify_progress(progress_.settle(node().watches(), node().store(), watches_.all(), watch_id));
 }
 
-// Sends the stream's progress notification if it is `due`. Otherwise the next turn polls the watches
-// for their reports.
+// Sends the stream's progress notification if it is `due`. Otherwise some watches have yet to report their
+// progress (control/store/stream_progress.h), so this schedules a turn of the node to poll them.
 void WatchCall::notify_progress(bool due) {
     if (due) {
         write(responder().watch_progress(revision()));

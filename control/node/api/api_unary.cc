@@ -70,7 +70,8 @@ void UnaryCall::run() {
             propose_request<store::LeaseGrantRequest>();
             return;
         case api::Call::kLeaseRevoke:
-            // Access depends on the lease's keys, which a node that lags may not know yet.
+            // Whether a non-operator may revoke a lease depends on the lease's keys. Do a linearizable read
+            // first, because a lagging node may not know all of those keys yet.
             if (restricted()) {
                 read_then(&UnaryCall::revoke);
             } else {
@@ -158,8 +159,9 @@ void UnaryCall::propose(store::Command command) {
     refuse(api::problem_of(status));
 }
 
-// Responds to a session's command while the store is full, after a linearizable read. A retry of an applied
-// command gets its stored response, even if that command filled the store.
+// Responds to a command in a client session while the store is full. Runs after a linearizable read. The
+// command may be a retry of one that was applied, perhaps the one that filled the store. It must then get the
+// stored response instead of kNoSpace.
 void UnaryCall::respond_while_full() {
     const store::SessionTable& sessions = node().store().sessions();
     switch (sessions.check_duplicate(session_.session, session_.sequence)) {

@@ -105,12 +105,13 @@ Result<void> check_identity(const config::ControlSettings& settings, const Ident
                         settings.data, identity.cluster, settings.cluster)};
 
     const raft::ConfigurationRef founders = configuration_of(settings, identity.cluster_id);
-    // Settings that still list the founders are accepted, whatever has changed in the log since.
+    // Always accept settings that list the cluster's initial members (the founders), even if the membership
+    // has changed since.
     if (*founders == *identity.founders) return {};
 
-    // The config file or the log may be outdated, because a node that has moved learns its new address only
-    // from the leader. One match with a member's current or original address is therefore enough to show that
-    // the file and the data belong to the same cluster.
+    // The addresses in the config file and in the log need not all match, because either may be outdated. For
+    // example, a node that has moved learns its new address only from the leader. The file and the data count
+    // as the same cluster if one address in the file is a member's current or original address.
     bool shares_an_address = false;
     std::string moved_message;
     for (const auto& [name, address] : settings.initial_members()) {

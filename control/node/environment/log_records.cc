@@ -146,7 +146,8 @@ Result<LogReplay::State> LogReplay::finish() {
 
     out.hard_state = hard_state_;
     const raft::Term last = entries_.empty() ? out.snapshot.term : entries_.back().term;
-    // A crash may have interrupted the first write of a term.
+    // If a crash interrupted the first write of a new term, the log may be in a later term than the hard
+    // state. Advance to that term, without a vote.
     if (out.hard_state.term < last) out.hard_state = {last, {}};
 
     out.entries.assign(std::make_move_iterator(entries_.begin()), std::make_move_iterator(entries_.end()));

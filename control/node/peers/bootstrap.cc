@@ -4,7 +4,8 @@ namespace outrider::node {
 
 bool needs_bootstrap(const Identity& identity, const LogReplay::State& state) {
     const raft::Configuration& founders = *identity.founders;
-    // A cluster restored from a backup starts with that snapshot, in the snapshot's term.
+    // This is the hard state of a node that has never voted. Its term is the snapshot's term, which is
+    // nonzero if the cluster was restored from a backup.
     const raft::HardState begin{state.snapshot.term, raft::kNoNode};
     return founders.voter(identity.node) && founders.voters() > 1 && state.entries.empty() &&
            state.hard_state == begin && *state.snapshot.configuration == founders;

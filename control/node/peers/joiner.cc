@@ -176,8 +176,8 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
         if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))
             peer_tls.identity = *identity;
 
-        // Ask every member, because the one that grants the id may be the only one that does not know that
-        // this node once had data.
+        // Ask every member, even after one has granted an id. That member may be unaware that this node once
+        // had data, in which case another member must get the chance to object.
         std::optional<Identity> assigned;
         bool data_was_lost = false;
         for (const auto& [name, peer] : settings.peers) {

@@ -39,7 +39,8 @@ void PeerProof::sign(proto::Frame& frame) {
     const bool gets_mac = proofs_sent_ && !key_.empty();
     if (secrets_.empty() || gets_mac) return;
     frame.set_nonce(own_nonce_);
-    // An unauthenticated client does not receive a proof, which it could use to test guesses of the secret.
+    // The accepting side sends its proof only after the dialing side has proved the secret. Otherwise anyone
+    // could connect, obtain a proof, and use it to test guesses of the secret offline.
     const bool proofs_are_due = dials_ ? !other_nonce_.empty() : proven_;
     if (!proofs_are_due) return;
     frame.set_proofs(proofs_of(secrets_, proven_text(frame, dials_)));

@@ -200,8 +200,9 @@ void Peers::on_link_ended(Link& link, const std::string& why) {
     if (known == nullptr) return;
     if (known->dialling == &link) {
         known->dialling = nullptr;
-        // If the TLS handshake failed and a plaintext attempt will follow, do not report the peer to the
-        // bootstrap as unreachable. The peer is running, and may remember this node's log.
+        // If the TLS handshake failed and plaintext is allowed, dial again at once without reporting the peer
+        // as unreachable. A starting node does not wait for unreachable peers (bootstrap.h). This peer is
+        // running, though, and may know that this node has lost its log.
         known->dial_without_tls = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
         if (known->dial_without_tls) {
             dial(known->id);

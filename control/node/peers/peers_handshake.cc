@@ -117,8 +117,9 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
 
 // ---- checking a member's log id (known_logs.h) ----
 
-// Opens a held link and processes its buffered frames. A member's link stays held until its log id is
-// durable, and is rejected if that id has changed.
+// Opens a held link and processes its buffered frames. A link is "held" from the peer's Hello until the
+// peer's log id has been checked. For a member, it stays held until that id is stored on disk. The link is
+// rejected if the id differs from the stored one.
 void Peers::admit(Link& link) {
     const raft::NodeId id{link.peer_hello().node_id()};
     const std::uint64_t log = link.peer_hello().log_id();
@@ -180,11 +181,11 @@ void Peers::hold_new_member(Peer& peer) {
     });
 }
 
-// Returns whether to believe a peer that says this node has lost its log. A member is believed if it has
-// shown the remembered log. Dialing its address is not enough, because that address may have passed to
-// another control plane with the same secret and cluster ID. A node that has really lost its data remembers
-// no logs, so it believes a member that it has dialed. A joining node knows no members and cannot dial, so it
-// believes any peer.
+// Returns whether to believe a peer's claim that this node has lost its log, which makes this node stop. If
+// this node remembers a log id for that member, the peer must have presented the same id. Reaching the peer
+// at the member's address is not enough, because the address may now belong to another control plane with the
+// same secret and cluster ID. If no log id is remembered, as after a real loss of data, this node believes a
+// member that it has dialed itself. A joining node knows no members and cannot dial, so it believes any peer.
 bool Peers::may_stop_this_node(const Link& link) const {
     const bool is_joining =
         std::none_of(peers_.begin(), peers_.end(), [](const auto& p) { return p.second.is_member; });
@@ -206,7 +207,8 @@ void Peers::on_reject(Link& link, const proto::Reject& reject) {
         if (may_stop_this_node(link)) {
             handler_->on_log_lost(fmt::format("{} rejected this node: {}", known->name, reason));
         } else if (link.dialled()) {
-            // The peer's own text would advise the operator to remove this healthy node.
+            // The claim is not credible. Do not log the peer's reason, which would advise the operator to
+            // remove this healthy node.
             link.end(
                 "the peer claims that this node lost its data, but has not shown its own log. Check whether "
                 "its "
@@ -235,7 +237,8 @@ void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause caus
     bool should_log = false;
     if (cause == proto::Reject::LOST_LOG) {
         Peer& member = peer({link.peer_hello().node_id()});
-        // The throttle ignores the text, because the log id in that text may differ at each attempt.
+        // Throttle by member rather than by text, because the log id in the text may differ with each
+        // attempt.
         should_log = member.lost_log.allows(loop_.now());
         // This keeps note_problem() from logging the same text again.
         member.last_problem = why;

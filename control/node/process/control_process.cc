@@ -100,7 +100,8 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
 
     Storage::Found& found = (*storage)->found();
     if (!found.state.identity) {
-        // Check before the identity is written, because the next attempt may use other addresses.
+        // Check the addresses before the identity is written. The identity depends on the members' addresses,
+        // and the operator may change those after this attempt has failed.
         if (auto free = addresses_are_free(settings_); !free) return free.error();
         Identity identity = bootstrap_identity(control);
         if (control.join) {

@@ -14,8 +14,8 @@ std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& set
                                 const NodeMetrics& metrics, Node::Fatal fatal,
                                 std::shared_ptr<const tls::Identity> certificates) {
     const Identity& identity = *storage->found().state.identity;
-    // A silent peer is disconnected after this time. It allows for a slow disk, yet lets the nodes reconnect
-    // soon after a partition.
+    // A silent peer is disconnected after this time. The timeout is long enough to tolerate a slow disk, and
+    // short enough for the nodes to reconnect soon after a network partition.
     const Duration silence_timeout = std::max<Duration>(3 * settings.election_timeout, 1s);
     Peers::Self self{.cluster_id = identity.cluster_id,
                      .id = identity.node,

@@ -82,7 +82,8 @@ void Storage::note_written(wal::Index first, const std::optional<raft::LogIndex>
     disk_bytes_ = running_log_->disk_bytes();
 }
 
-// Writes a snapshot chunk or installs the snapshot. These files are written in order with the log's records.
+// Queues the write of a snapshot chunk, or the installation of the snapshot. The work runs on the log's
+// thread, so that it stays in order with the log's records.
 void Storage::queue_snapshot_step(raft::Effects& effects) {
     auto moved = std::make_shared<raft::Effects>();
     moved->write = effects.write;
@@ -356,8 +357,8 @@ void Storage::compact(const raft::SnapshotMeta& saved, raft::LogIndex first_kept
     if (!queued) report_failure(kQueueIsFull);
 }
 
-// Deletes the WAL segments and snapshots that `saved` makes obsolete. Those segments may hold the only
-// identity and hard state, so both are written again first.
+// Deletes the WAL segments and snapshots that `saved` makes obsolete. Those segments may hold the only copies
+// of the node's identity and hard state, so both records are appended again first.
 Result<void> Storage::delete_compacted(wal::Wal& log, const raft::SnapshotMeta& saved,
                                        raft::LogIndex first_kept, const std::string& hard_state) {
     const std::string identity = encode(identity_);
@@ -377,7 +378,8 @@ Result<void> Storage::delete_compacted(wal::Wal& log, const raft::SnapshotMeta& 
     if (auto released = log.release(before); !released) return released;
     disk_bytes_ = log.disk_bytes();
 
-    // Unfinished and newer snapshots stay, because they are still being written.
+    // Delete only older snapshots. Temporary files and newer snapshots may belong to a save or an
+    // installation that is still in progress.
     return remove_files([&](std::string_view name) {
         const auto index = parse_snapshot_name(name);
         return index && *index < saved.index;

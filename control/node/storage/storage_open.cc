@@ -74,7 +74,8 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
     }
 
     if (auto loaded = load({.segment_bytes = segment_bytes}); !loaded) return loaded;
-    // The WAL positions of entries are unknown until the next snapshot, so the whole log is kept until then.
+    // The WAL positions of the recovered entries are not recorded. Treat them all as lying at the start of
+    // the WAL, so that no segment is deleted while one of them is still needed.
     entry_positions_.push_back({{}, log_->first_index()});
     if (auto known = read_peers(); !known) return known;
     if (auto tidied = remove_leftovers(); !tidied) return tidied;
@@ -106,9 +107,9 @@ Result<void> Storage::load(const wal::WalOptions& options) {
     return load_snapshot();
 }
 
-// A node's own snapshot covers only durable entries. A log that ends before such a snapshot has lost
-// acknowledged writes and votes. Only a leader's snapshot may be newer than the log, until its
-// record is written.
+// Fails if the log ends before a snapshot that this node took itself. A node takes snapshots only of durable
+// entries, so the log must then have lost acknowledged writes and votes. A snapshot from the leader is exempt
+// while it has a kInstalling marker, because its file is written before its log record.
 Result<void> Storage::check_log_is_complete() const {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
@@ -129,8 +130,8 @@ Result<void> Storage::check_log_is_complete() const {
     return {};
 }
 
-// The `peers` file is written long after the identity record. If the file exists without that record, the log
-// was lost.
+// Reads the file `peers` (known_logs.h). That file is always written after the log's identity record, so if
+// it exists without that record, the log was lost.
 Result<void> Storage::read_peers() {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
@@ -172,8 +173,9 @@ Result<void> Storage::load_snapshot() {
     return {};
 }
 
-// Deletes temporary files, and snapshots that the log does not name. The kInstalling markers go last, after a
-// sync, because check_log_is_complete() treats an unmarked snapshot as this node's own.
+// Deletes temporary files, and snapshots that the log does not name. The kInstalling markers are deleted
+// last, after a sync. Otherwise a crash could leave a leader's snapshot without its marker, and
+// check_log_is_complete() would conclude that the log had lost entries.
 Result<void> Storage::remove_leftovers() {
     const auto unwanted = [kept = found_.state.snapshot.index](std::string_view name) {
         const auto index = parse_snapshot_name(name);
