@@ -20,15 +20,15 @@ Chain::Chain() {
     // Idempotency precedes batching, which treats a request with a key differently.
     filters_.push_back(make_idempotency());
     filters_.push_back(make_batch());
-    // The two filters above compare what the client sent, so the filters that edit headers must run after
-    // them.
+    // Idempotency and batching compare what the client sent, so the filters that edit headers must run after
+    // those two.
     filters_.push_back(make_forwarding());
-    // A redirect comes after the loop check, and before the rewrite, because it uses the client's original
-    // path.
+    // Redirects come after the forwarding filter, which detects routing loops. They come before the rewrite,
+    // because a redirect uses the client's original path.
     filters_.push_back(make_route_action());
     // Forwarding sets the target and the host, so the rewrite must follow it.
     filters_.push_back(make_rewrite());
-    // The rules follow forwarding, so that they can replace or remove the headers that Outrider adds.
+    // The header rules follow forwarding, so that they can replace or remove the headers that Outrider adds.
     filters_.push_back(make_header_rules());
     // The deadline comes after idempotency, because the default timeout limits the whole exchange if the
     // request has an idempotency key.

@@ -17,8 +17,8 @@ bool is_deadline_field(const Context& context, const http::FieldRef& field) {
            iequals(context.request->name(field), http::kDeadlineField);
 }
 
-// Removes grpc-timeout from a call and returns its value. Every client is trusted with this header, since
-// gRPC guarantees that the server learns the deadline.
+// Removes grpc-timeout from a call and returns its value. The header is honored even from an untrusted
+// client, because gRPC promises every client that its deadline reaches the server.
 std::optional<Duration> take_grpc_timeout(const Context& context) {
     std::optional<Duration> shortest;
     while (http::FieldRef* const field = context.request->find("grpc-timeout")) {

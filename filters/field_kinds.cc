@@ -23,7 +23,8 @@ struct FieldRow {
 // reads this table.
 constexpr FieldRow kFieldTable[] = {
     {.kind = FieldKind::kAddress, .patterns = "x-forwarded-for forwarded"},
-    // These hold the target from before a rewrite.
+    // These hold the request target from before a rewrite. They are content, although a later row matches
+    // x-envoy-*.
     {.kind = FieldKind::kContent, .patterns = "x-envoy-original-*"},
     // Tracing libraries send these.
     {.kind = FieldKind::kTrace,
@@ -186,7 +187,8 @@ ForwardedParts split_forwarded(std::string_view value) {
         } else if (std::ranges::count(pair, '"') % 2 == 0 && pair.find('\\') == std::string_view::npos) {
             parts.rest.append(pair);
         } else {
-            // The separator may be inside a quoted string.
+            // The quotes are unbalanced or escaped, so the separator may be inside a quoted string. Stop
+            // parsing, and keep the remainder unchanged.
             parts.rest.append(value);
             break;
         }

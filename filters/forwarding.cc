@@ -2,13 +2,14 @@
 // Host and Date.
 //
 // An untrusted peer's forwarding headers and Outrider-* headers are dropped, so that the service can trust
-// what it reads. A load balancer passes on most headers of its clients, so only the two that it writes itself
-// are trusted: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller and Outrider-Claim are always dropped:
-// only a certificate names a caller, and only the sidecar that claims a key writes its claim.
+// what it reads. A trusted load balancer passes on most of its clients' headers unchecked, so only the two
+// that it writes itself are kept: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller and Outrider-Claim
+// are dropped whoever sent them. The caller must come from a certificate, and the claim from the sidecar that
+// claimed the idempotency key.
 //
 // The forwarding headers of a peer in pass_forwarded are "passed": they are forwarded unchanged, but Outrider
-// does not trust them. A member of a leadership group that forwards such headers reports this to its leader
-// in the Outrider-Passed header.
+// does not trust them. When a member of a leadership group forwards a request with passed headers to its
+// leader, it adds Outrider-Passed, so that the leader treats them as passed too.
 #include <algorithm>
 #include <optional>
 #include <string>
@@ -34,7 +35,8 @@ std::string_view own_scheme(const Context& context) {
 
 constexpr std::string_view kPortField = "X-Forwarded-Port";
 
-// Returns the port that the client used. Without X-Forwarded-Port, Tomcat assumes the scheme's default port.
+// Returns the port that the client used, for X-Forwarded-Port. Without that header, Tomcat would assume the
+// scheme's default port.
 std::string_view client_port(const Context& context, std::string_view hosts) {
     const std::string_view host = trim_ows(hosts.substr(0, hosts.find(',')));
     const std::size_t colon = host.find_last_not_of("0123456789");
@@ -127,9 +129,8 @@ class Forwarding final : public Filter {
         append_peer(context, kept.forwarded_for_bytes, kept.passed);
         if (kept.passed && context.to_member) added.add(http::kPassedField, client_scheme(context));
 
-        // A new header could contradict one that is passed through. When headers are passed through, Outrider
-        // therefore adds only what the service could not see otherwise: that the client used TLS, or the Host
-        // before a rewrite.
+        // An added header could contradict a passed one. A request with passed headers therefore gets only
+        // what the service could not see otherwise: that the client used TLS, or the Host before a rewrite.
         if (!kept.has_proto && (!kept.passed || (!context.to_member && client_scheme(context) == "https")))
             added.add("X-Forwarded-Proto", client_scheme(context));
         if (!context.caller.empty()) added.add(http::kCallerField, context.caller);
@@ -138,7 +139,8 @@ class Forwarding final : public Filter {
         if (!host.empty()) {
             if (!kept.forwarded_host && (!kept.passed || !context.route->rewrite.host.empty()))
                 added.add("X-Forwarded-Host", host);
-            // A follower lets its leader add the port, because only the leader's route has the header rules.
+            // When forwarding to the leader, let the leader add the port. Only the leader applies the route's
+            // header rules, which may remove the port (header_rules.cc).
             if (!kept.has_port && !kept.passed && !context.to_member)
                 added.add(kPortField, client_port(context, host));
         }
@@ -167,8 +169,9 @@ class Forwarding final : public Filter {
         return Continue{};
     }
 
-    // Appends the peer's address to X-Forwarded-For, whose kept values have `bytes` bytes. The address of a
-    // local proxy whose headers are passed is omitted, because it would make every client look local.
+    // Appends the peer's address to X-Forwarded-For. `bytes` is the size of that header's kept values. If the
+    // peer is a proxy on a local network and its headers are `passed`, its address is omitted, because that
+    // address would make every client look local.
     static void append_peer(Context& context, std::size_t bytes, bool passed) {
         // When forwarding to the leader, always append the address, because the leader treats the last entry
         // as the peer.
@@ -181,8 +184,8 @@ class Forwarding final : public Filter {
             return;
         }
 
-        // The member that forwarded the request has already appended the address, so remove it if it must be
-        // omitted.
+        // The member that forwarded the request has already appended its own peer's address. Remove that
+        // address if it must be omitted.
         if (!omits) return;
         http::FieldRef* const field = context.request->find(http::FieldId::kXForwardedFor);
         if (field == nullptr) return;
@@ -220,17 +223,17 @@ class Forwarding final : public Filter {
         return times;
     }
 
-    // Returns true for a client's session header on an unguarded route. That header is kept even from an
-    // untrusted client, because a guarded route at a later hop needs it. The control plane uses a header of
-    // the same name, whose value has no dot.
+    // Returns true for an Outrider-Session header on a route without leader_guard. That header is kept even
+    // from an untrusted client, because a guarded route at a later hop needs it. The check for a dot excludes
+    // the control plane's header of the same name, whose value has no dot.
     static bool is_session_for_next_hop(const Context& context, const http::FieldRef& field) {
         if (!iequals(context.request->name(field), http::kSessionField)) return false;
         return context.route->leader_guard.empty() &&
                context.request->value(field).find('.') != std::string_view::npos;
     }
 
-    // Returns true for the headers that only this sidecar may write: those sent between members and, on a
-    // guarded route, those of the leader guard.
+    // Returns true for the headers that only this sidecar may write: those that the members of a leadership
+    // group send to each other and, on a route with leader_guard, those that the guard sets.
     static bool is_guard_field(const Context& context, const http::FieldRef& field) {
         const std::string_view name = context.request->name(field);
         return iequals(name, http::kMemberField) || iequals(name, http::kPassedField) ||

@@ -27,8 +27,9 @@ void apply(const config::HeaderRules& rules, http::Head* head, Additions& additi
     }
     for (const auto& [name, value] : rules.add)
         additions.add(name, value);
-    // Only Outrider may write this header. In a request, it names the service being called. In a response, it
-    // marks a rejection by a different service.
+    // Keep the rules from setting this header, which only Outrider may write. In a request, it names the
+    // service being called. In a response, it says that the request reached the sidecar of a different
+    // service.
     additions.remove(http::kServiceField);
 }
 
@@ -40,8 +41,8 @@ class HeaderRulesFilter final : public Filter {
     FilterStatus on_request(Context& context) const override {
         const config::HeaderRules& rules = context.route->request_headers;
         if (rules.empty()) return Continue{};
-        // The forwarding filter derived X-Forwarded-Port from these two headers, so that port could
-        // contradict the rules' values.
+        // The forwarding filter derived X-Forwarded-Port from these two headers. If the rules change either
+        // one, drop that port, which may now be wrong.
         if (sets_or_removes(rules, "X-Forwarded-Proto") || sets_or_removes(rules, "X-Forwarded-Host"))
             context.edits.added.remove("X-Forwarded-Port");
         apply(rules, context.request, context.edits.added);

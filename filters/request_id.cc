@@ -117,9 +117,10 @@ class RequestId final : public Filter {
         }
     }
 
-    // An untrusted client chooses its own flags and trace ID, so they must not determine what is recorded.
-    // The sampling decision of a proxy in trust_forwarded is honored. Otherwise, its traces would be missing
-    // the sidecar's spans, and the sidecar would send spans for traces that are not recorded anywhere else.
+    // An untrusted client chooses its own flags and trace ID, so neither may determine whether a span is
+    // recorded. A proxy in trust_forwarded does decide, by its "sampled" flag. If the sidecar decided by
+    // itself, some of that proxy's traces would lack the sidecar's spans, and other spans would belong to
+    // traces that nobody else records.
     static void continue_trace(Context& context, std::string_view incoming) {
         const bool sampled = context.trusted() || context.from_balancer
                                  ? is_sampled(incoming)

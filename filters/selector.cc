@@ -35,8 +35,9 @@ Value received_field(const Context& context, std::string_view name, Lines lines)
     return first && !further.empty() ? context.arena->join({*first, further}) : first;
 }
 
-// Returns whether selectors must ignore the received header of this name. Context::from_member makes no
-// difference, because a forwarded request must select the same value as it did at the forwarding member.
+// Returns whether selectors must ignore the received header of this name. Context::from_member is
+// deliberately not checked: a request that a member of a leadership group forwards to its leader must select
+// the same value at both sidecars.
 bool is_untrusted(const Context& context, std::string_view name) {
     if (context.listener->trust_forwarded) return false;
     const http::FieldId id = http::field_id(name);
@@ -47,8 +48,8 @@ bool is_untrusted(const Context& context, std::string_view name) {
 }
 
 // Returns the value that the listener itself knows in place of an untrusted header, or nullopt. A generated
-// request ID or trace is not returned, because it would give each request its own rate limit bucket, and each
-// retry its own scope.
+// request ID or trace ID is not returned. It differs for every request, so each request would get its own
+// rate limit bucket, and a retry would not find its idempotency key.
 Value verified_field(const Context& context, std::string_view name) {
     if (iequals(name, "X-Forwarded-For") || http::is_client_address_field(name)) return context.peer_ip;
     if (iequals(name, "X-Forwarded-Host")) return context.request->authority();
@@ -56,8 +57,8 @@ Value verified_field(const Context& context, std::string_view name) {
     return std::nullopt;
 }
 
-// Returns the address of a trusted load balancer's client. Each load balancer appends its peer to the list
-// that it received. The last entry outside the trusted networks is therefore the client, and all entries
+// Returns the address of a trusted load balancer's client. Each load balancer appends its peer's address to
+// X-Forwarded-For. The last entry outside the trusted networks is therefore the client, and all entries
 // before it may be forged.
 Value client_of_balancer(const Context& context) {
     std::string_view list = forwarded_for(context).value_or("");
@@ -88,9 +89,10 @@ Value field_value(const Context& context, std::string_view name, Lines lines) {
     }
 }
 
-// The idempotency key header and any headers that change on a retry are excluded; otherwise, the retry would
-// execute again. Untrusted headers are included, because stored digests contain them, and an extra credential
-// can only separate more requests.
+// Returns true if `field` is of this kind, and must be equal in a request and its retry. The idempotency
+// key's own header is excluded. So are headers that can change on a retry, because the retry would then be
+// executed again. Untrusted headers are generally included: the digests of stored keys already contain them,
+// and a forged credential only keeps a request apart from others.
 bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind) {
     const std::string_view name = context.request->name(field);
     if (field.dropped || field_kind(name) != kind) return false;
@@ -101,7 +103,8 @@ bool is_compared(const Context& context, const http::FieldRef& field, FieldKind 
     // The session header says how up to date a replica's data must be. A retry may carry a newer value.
     if (iequals(name, http::kSessionField)) return false;
     // A member of a leadership group drops untrusted forwarding headers when it forwards to the leader. A
-    // retry may take that path, so a guarded route does not compare those headers.
+    // retry may go through a member although the original request did not, so a guarded route does not
+    // compare those headers.
     const bool guarded = !context.route->leader_guard.empty();
     return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
 }
@@ -145,8 +148,8 @@ Value cookie_value(const Context& context, std::string_view name) {
     return {};
 }
 
-// Returns the path in its normal form. Most paths are forwarded unchanged, but all spellings of one path must
-// give the same key.
+// Returns the path in its normal form, so that all spellings of one path give the same key. The request's own
+// path may not be normalized, because most paths are forwarded unchanged.
 std::string_view path_for_keys(const Context& context) {
     const std::string_view path =
         context.route_spelling.empty() ? context.request->path() : context.route_spelling;

@@ -1,9 +1,9 @@
 // Computes the batch group of a batchable request: requests of one group may share an upstream call. The
 // batch layer inspects their bodies and decides when to send a call (proxy/layers/batch_layer.h).
 //
-// A batched call is made on behalf of one client, so requests share a call only when every forwarded header
-// is equal. Per-request headers (id, trace, deadline, key) and headers that the call replaces are not
-// compared. Neither is the client's address, unless a trusted proxy states it.
+// A batched call carries the headers of just one of its requests, so requests share a call only if all their
+// forwarded headers are equal. Per-request headers (ID, trace, deadline, idempotency key) and headers that
+// the call replaces are not compared. The client's address is compared only if a trusted proxy reports it.
 #include <algorithm>
 #include <iterator>
 #include <string>
@@ -32,8 +32,9 @@ bool is_key_header(const Context& context, std::string_view name) {
            (context.route->idempotency && context.route->idempotency->key_in_field(name));
 }
 
-// Returns true if the header holds the whole idempotency key that this route stores. A batched call may omit
-// only such a header. The service may need any other key header, because part of a key can identify a tenant.
+// Returns true if the header holds the whole idempotency key that this route stores. Outrider handles such a
+// key itself, so a batched call may omit the header. Any other key header must reach the service, because
+// part of a key can identify a tenant.
 bool is_stored_key(const Context& context, std::string_view name) {
     return context.key && context.route->idempotency->key.size() == 1 &&
            context.route->idempotency->key_in_field(name);
@@ -77,7 +78,8 @@ bool describes_body_bytes(std::string_view name) {
 bool fits_format(const http::RequestHead& request, const config::BatchSettings& batch) {
     const std::string_view type = request.value_of(http::FieldId::kContentType);
     if (!batch.keeps_format()) return is_json(type);
-    // Any other type is accepted, because curl labels every body as a form. The body itself is checked later.
+    // Accept any type but multipart, because curl labels every body as a form by default. The body itself is
+    // checked later.
     constexpr std::string_view kMultipart = "multipart/";
     return !iequals(type.substr(0, kMultipart.size()), kMultipart);
 }
@@ -120,8 +122,8 @@ BatchOutcome set_batch_group(Context& context) {
 
         if (field.dropped || is_per_request_field(context, field)) continue;
         if (iequals(name, "Baggage")) {
-            // Sentry's entries in this list only describe the trace, so they are ignored. Any other entry may
-            // name a tenant.
+            // Ignore Sentry's entries, which only describe the trace. Compare all other entries, because they
+            // may name a tenant.
             for_each_list_element(request.value(field), [&](std::string_view member) {
                 if (!member.starts_with("sentry-")) add("baggage", member);
             });

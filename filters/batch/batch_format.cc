@@ -12,7 +12,9 @@ namespace outrider::filters {
 
 namespace {
 
-// Returns true for the headers that frame a message or describe a connection. An envelope cannot set them.
+// Returns true for the headers that frame a message or describe a connection. These are ignored in an
+// envelope, which is the object with `status`, `headers` and `body` that a service can return for each
+// request.
 bool is_hop_by_hop(std::string_view name) {
     constexpr std::array<std::string_view, 8> kNames = {
         "Connection", "Content-Length", "Keep-Alive",        "Proxy-Connection",
@@ -23,7 +25,8 @@ bool is_hop_by_hop(std::string_view name) {
 
 constexpr std::size_t kFieldsMax = 100;
 
-// Adds one header of an envelope to `part`. Returns false for an invalid value, or too many headers.
+// Adds one header of an envelope to `part`, the response for one client. Returns false for an invalid value,
+// or too many headers.
 bool add_field(BatchSplitter::Part& part, std::string_view name, dom::element value) {
     std::string_view text;
     if (value.get(text) != simdjson::SUCCESS || !http::is_field_text(text)) return false;
@@ -56,7 +59,8 @@ BatchSplitter::Part failed_part(std::string_view why) {
     return part;
 }
 
-// Makes a member's response from one element of the call's response. `text` is that element as written.
+// Makes the response for one request of the batch from one element of the call's response. `text` is that
+// element's original JSON text.
 BatchSplitter::Part read_element(bool envelope, dom::element element, std::string_view text) {
     BatchSplitter::Part part;
     if (!envelope) {
@@ -87,8 +91,9 @@ Error wrong_count(std::size_t count, std::size_t items, std::string_view what) {
             std::to_string(items) + " requests"};
 }
 
-// Stores one JSON-RPC response in the part of its member, with the client's own id restored. Returns the
-// member's index, or nothing if the id belongs to no member.
+// Finds the request that a JSON-RPC response belongs to, and stores the response in that request's element of
+// `parts`, with the client's own id restored. Returns the request's index, or nothing if no request has that
+// id.
 std::optional<std::size_t> take_response(dom::element element, std::string_view text,
                                          std::span<const BatchItem* const> items,
                                          std::vector<BatchSplitter::Part>& parts) {
@@ -105,8 +110,9 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
     return index;
 }
 
-// Some services ignore the case of names, and read the id of {"id": 1, "ID": 2} as 2. Their response would
-// then appear to belong to another request in the batch.
+// Returns true if a JSON-RPC request has a name such as "ID", which differs from a standard name only in
+// case. Some services ignore case, and read the id of {"id": 1, "ID": 2} as 2. The response would then go to
+// another request in the batch.
 bool has_ambiguous_name(dom::element element) {
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS) return false;
@@ -156,7 +162,7 @@ void append_array(std::string& body, std::span<const BatchItem* const> items) {
     body.push_back(']');
 }
 
-// Writes the first member's body, with the items of all other members appended to its array.
+// Writes the first request's body, with the items of all other requests appended to its array.
 void append_field(std::string& body, std::span<const BatchItem* const> items) {
     const BatchItem& first = *items.front();
     body.append(first.text, 0, first.begin + first.size);

@@ -54,8 +54,9 @@ std::string rest_of(dom::object root, std::string_view text, std::string_view it
     return minified(rest);
 }
 
-// Returns the text of the response before the first result, and the text after the last result. Both omit
-// `usage`, and the second omits the closing brace.
+// Returns the text of the response before the first result, and the text after the last result. Both omit the
+// `usage` member, and the second omits the closing brace, so that the caller can append each client's own
+// `usage`.
 std::pair<std::string, std::string> frame_of(dom::object root, std::string_view text,
                                              std::string_view results) {
     std::string frame = "{";
@@ -78,7 +79,7 @@ std::pair<std::string, std::string> frame_of(dom::object root, std::string_view 
 }
 
 // Returns true if `value` is or contains an array of `size` elements that lies neither inside nor around
-// `results`. The reader has bounded the depth.
+// `results`. The recursion is bounded, because JsonReader limits the nesting depth.
 bool has_other_array(dom::element value, std::string_view text, std::string_view results, std::size_t size) {
     if (text.data() == results.data()) return false;
     if (dom::array array; value.get(array) == simdjson::SUCCESS) {
@@ -203,8 +204,8 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
     dom::array array;
     if (items.count != 1 || items.element.get(array) != simdjson::SUCCESS || array.size() == 0)
         return decision;
-    // Embedding APIs read an array of numbers as a single item (the tokens of one text), so it cannot be
-    // merged.
+    // `renumber` is meant for embedding APIs, which read an array of numbers as a single item (the tokens of
+    // one text). Merging two such arrays would join the texts, so send this request alone.
     for (const dom::element element : array)
         if (!shape_.renumber.empty() && element.is_number()) return decision;
 
@@ -237,8 +238,9 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     surplus_ = static_cast<std::ptrdiff_t>(array.size()) - static_cast<std::ptrdiff_t>(count);
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
-    // Check this only for a call with a single request. In shared calls, any fixed-size array would
-    // eventually match by chance.
+    // A second array with one element per item probably holds results too, and every client would get all of
+    // it. Look for such an array only in a call with a single request. Shared calls vary in size, so an
+    // unrelated array of fixed size would eventually match by chance.
     if (items.size() == 1 && has_other_array(*root, held, found.text, count))
         return Error{"the batch response has a second array with one element for each item"};
 

@@ -27,7 +27,8 @@ bool ends_open(std::string_view body) {
     return quoted;
 }
 
-// ClickHouse stops reading `VALUES` at a semicolon, ignores the rest of the body, and responds with 200.
+// Returns true if the body seems to end an SQL statement. ClickHouse stops reading `VALUES` at a semicolon
+// and responds with 200, so the rows of any request appended after this body would be lost silently.
 bool ends_statement(std::string_view body) {
     char last = 0;
     for (const char c : body) {
@@ -37,9 +38,9 @@ bool ends_statement(std::string_view body) {
     return last == ';';
 }
 
-// Removes the series or the fields of a point from `line`, along with the spaces that follow. A string may
-// begin only as a field's value, and must end on the same line. Returns false for any other quote, because
-// servers disagree on its meaning.
+// Removes the next section of an InfluxDB point (its series or its fields) from `line`, along with the spaces
+// that follow. A string may begin only as a field's value, and must end on the same line. Returns false for
+// any other quote, because servers disagree on its meaning.
 bool skip_section(std::string_view& line, bool has_strings) {
     bool quoted = false;
     bool at_value = false;
@@ -88,7 +89,7 @@ JoinablePoints joinable_points(std::string_view body, std::string_view timestamp
     for (std::string_view rest = body; !rest.empty();) {
         const std::string_view line = trim_ows(take_until(rest, '\n'));
         if (line.empty()) continue;
-        // InfluxDB looks for strings and escapes even in a comment.
+        // Skip a comment only if it has no quote or backslash. InfluxDB interprets those even in a comment.
         if (line.front() == '#' && line.find_first_of("\"\\") == std::string_view::npos) continue;
 
         const PointTime given = time_of_point(line);
@@ -106,8 +107,8 @@ JoinablePoints joinable_points(std::string_view body, std::string_view timestamp
 }
 
 std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos) {
-    // Each version of the API has its own name for microseconds. Version 1 reads an unknown
-    // name as nanoseconds.
+    // Version 1 of the API calls microseconds "u", and version 2 calls them "us". The two must not be mixed
+    // up, because version 1 reads an unknown name as nanoseconds.
     const std::string_view micros = take_until(target, '?').ends_with("/v2/write") ? "us" : "u";
     const auto [kind, unit] = form_value(target, "precision");
     if (kind == BodyValue::Kind::kAbsent || unit.empty() || unit == "n" || unit == "ns")

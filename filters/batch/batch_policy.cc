@@ -8,7 +8,8 @@
 namespace outrider::filters {
 namespace {
 
-// A call waits for more requests only if the crowd (see batch_policy.h) has at least this many members.
+// A call waits for more requests only if the "crowd" is at least this large. The crowd consists of the
+// queue's current requests and the connections that are expected to send one soon (see batch_policy.h).
 constexpr std::size_t kCrowdMin = 8;
 
 // A call of this size already gets most of the benefit of batching.
@@ -22,7 +23,7 @@ constexpr Duration kCrowdIdleMax = std::chrono::milliseconds(250);
 
 constexpr Duration kSuspensionMax = std::chrono::seconds(10);
 
-// A server counts as fast ("quick") if it takes less than this per member. A fast server gains more from
+// A server counts as "quick" if a call takes less than this per request. A quick server gains more from
 // larger calls than from keeping every endpoint busy.
 constexpr Duration kQuickMember = std::chrono::milliseconds(1);
 

@@ -9,9 +9,9 @@
 namespace outrider::filters {
 namespace {
 
-// Older versions of ClickHouse, such as Debian's, respond with 500 to a row that they cannot parse. The body
-// begins with the error code. Only the parser's codes are listed, because other errors may occur after rows
-// were written.
+// Older versions of ClickHouse, such as Debian's, respond with 500 to a row that they cannot parse. The
+// response's body begins with the error code. Only the parser's codes are listed, because other errors may
+// occur after rows were written.
 bool is_clickhouse_parse_error(std::string_view body) {
     constexpr std::string_view kPrefix = "Code: ";
     constexpr std::string_view kCodes[] = {"6",  "25", "26",  "27",  "32",  "38",  "41", "53",
@@ -38,7 +38,8 @@ AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_t
                           (status == 500 && second_try == SecondTry::kSafe);
     if (!bad_item) return AfterRefusal::kShareStatus;
 
-    // If a materialized view rejects a row, ClickHouse has already stored the rows in their table.
+    // If a materialized view rejects a row, ClickHouse has already stored the rows in their table. Resending
+    // the halves would store those rows twice.
     const bool stored =
         second_try == SecondTry::kAtomic && body.find("while pushing to view") != std::string_view::npos;
     return stored ? AfterRefusal::kUnknown : AfterRefusal::kSendHalves;

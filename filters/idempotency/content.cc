@@ -106,15 +106,16 @@ idempotency::Digest content_digest(const Context& context, std::string_view body
     });
 
     std::string head(context.caller);
-    // Include the scheme, so that a redirect to https is not replayed to the request that follows the
-    // redirect.
+    // Include the scheme. Otherwise, after a redirect from http to https, the https request would look like a
+    // duplicate, and would get the same redirect again.
     head.append("\n").append(client_scheme(context)).append("\n").append(sorted_lines(std::move(lines)));
     const Arena::Scratch scratch(*context.arena);
     // The credentials selector adds the cookies, and the identity of a connection that NTLM has
     // authenticated.
     head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
 
-    // `head` is passed in place of the request target, which the key's scope already covers.
+    // Pass `head` in place of the request target. The target is not needed here, because it is hashed into
+    // the key's digest anyway (idempotency_filter.cc).
     return idempotency::request_fingerprint("POST", head,
                                             context.request->value_of(http::FieldId::kContentType), body);
 }

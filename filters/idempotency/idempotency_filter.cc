@@ -31,7 +31,8 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
     const Arena::Scratch scratch(*context.arena);
     std::vector<idempotency::ScopeValue> sender_scope;
     std::vector<idempotency::ScopeValue> shared;
-    // An entry's spelling is hashed into the key's ID. If it changed, retries would be executed twice.
+    // The text of each scope entry is hashed into the key's ID. If to_string() ever spelled an entry
+    // differently, stored keys would no longer be found, and their retries would be executed again.
     for (const config::Selector& entry : settings.scope) {
         const idempotency::ScopeValue value{context.arena->copy(config::to_string(entry)),
                                             select_scope(entry, context)};
@@ -49,9 +50,10 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
             .text = text};
 }
 
-// Returns the digests for a webhook delivery, or for content-based deduplication. They cover everything that
-// selects the service's handler, including the exact spelling of the target. Otherwise, a forged request
-// could use up the key at a handler that responds with 200 to everything.
+// Returns the digests for a webhook delivery, or for content-based deduplication. The digests cover
+// everything that selects the service's handler, including the exact spelling of the target. Otherwise, an
+// attacker could send the same key to a handler that responds with 200 to everything, and the real request
+// would then be dropped as a duplicate.
 IdempotencyKey delivery_key_of(const Context& context, const config::IdempotencySettings& settings,
                                std::string_view key) {
     const std::string_view text = context.arena->copy(key);
@@ -94,7 +96,8 @@ BodyValue checked_value(BodyValue value, const config::IdempotencySettings& sett
     // Events with an empty id must not share one key.
     if (value.text.empty()) return {BodyValue::Kind::kAbsent, "is empty"};
 
-    // A webhook sender cannot choose another ID, so a 400 would lose the event permanently.
+    // Do not reject a webhook with an unusable ID as malformed. Its sender cannot choose another ID, so a 400
+    // would lose the event permanently.
     const BodyValue::Kind unusable =
         settings.webhook() ? BodyValue::Kind::kUnreadable : BodyValue::Kind::kMalformed;
     if (value.text.size() > idempotency::kIdempotencyKeyMax) return {unusable, "is longer than 255 bytes"};
@@ -143,14 +146,14 @@ FilterStatus refuse_missing_key(Context& context, std::string_view reason) {
     return Refuse{.why = Refusal::kKeyMissing, .detail = context.arena->copy(reason)};
 }
 
-// Sets context.key, or refuses a request that cannot have a key. `person` is set only if the key is derived
+// Sets context.key, or refuses a request that cannot have a key. `end_user` is set only if the key is derived
 // from the request's content.
 FilterStatus accept_key(Context& context, const config::IdempotencySettings& settings, std::string_view key,
                         const std::optional<idempotency::Digest>& end_user = {}) {
     if (context.request->upgrade)
         return refuse_malformed_key(context, "A connection upgrade cannot have an idempotency key.");
-    // Webhook mode stores only the status of a 2xx response. A failed gRPC call also has status 200, and a
-    // replay without a message would be invalid.
+    // Webhook mode cannot work with gRPC. It takes any 2xx for a success, but a failed gRPC call also has
+    // status 200. It also replays only the status, and a gRPC response without a message is invalid.
     if (context.grpc && settings.webhook())
         return refuse_malformed_key(context, "A gRPC call cannot be a webhook delivery.");
 
@@ -170,8 +173,8 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
 // for the body, and then with the body.
 FilterStatus read_content(Context& context, const config::IdempotencySettings& settings) {
     if (context.request->method_text() != "POST") return Continue{};
-    // A gRPC stream or a tunnel may never end, so its body cannot be hashed. FilterLayer sets the same
-    // outcome for a body that does not fit.
+    // Leave the request unprotected if it names no user, or if its body cannot be hashed: a gRPC stream or a
+    // tunnel may never end. FilterLayer sets the same outcome for a body that it cannot buffer.
     if (context.grpc || context.request->upgrade || !end_user_of(context, settings))
         context.key_outcome = KeyOutcome::kUnprotected;
     if (context.key_outcome == KeyOutcome::kUnprotected) return Continue{};
@@ -199,7 +202,7 @@ FilterStatus read_key_field(Context& context, const config::IdempotencySettings&
 FilterStatus read_key_parts(Context& context, const config::IdempotencySettings& settings) {
     // FilterLayer sets this reason if it could not buffer the body.
     if (!context.why_keyless.empty()) return Continue{};
-    // A gRPC stream or a tunnel may never end, and holds no JSON.
+    // Do not ask for the body of a gRPC stream or a tunnel, which may never end and holds no JSON.
     if (settings.key_in_body() && context.body == nullptr && !context.grpc && !context.request->upgrade)
         return NeedBody{};
 

@@ -28,14 +28,14 @@ RateScale::RateScale(double rate, std::uint32_t burst) : burst_(burst) {
         ++token_bits_;
     }
 
-    // Ticks per second are now in (2^27, 2^29). Scaled by 2^24 they fit 53 bits, so at most the last bit of
-    // `rate` is lost.
+    // A second now has between 2^27 and 2^29 ticks. Multiplied by 2^24, that number fits in 53 bits, so the
+    // conversion loses at most the last bit of `rate`.
     const auto ticks_per_second =
         static_cast<std::uint64_t>(std::ldexp(rate, static_cast<int>(token_bits_) + 24));
     const Wide ratio = (static_cast<Wide>(ticks_per_second) << 40) / 1'000'000'000;
 
-    // The ratio is rounded up, including by that lost bit. Otherwise, a token could arrive one tick late at a
-    // rate such as 0.3, which a double cannot represent exactly.
+    // Round the ratio up, and add enough to make up for that lost bit. Otherwise, a token could arrive one
+    // tick late at a rate such as 0.3, which a double cannot represent exactly.
     ticks_per_ns_ = static_cast<std::uint64_t>(ratio + (ratio >> 52) + 1);
 }
 

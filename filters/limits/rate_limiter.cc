@@ -9,7 +9,8 @@ namespace outrider::filters {
 
 RateLimiter::RateLimiter(const config::RateLimitSettings& settings, std::uint64_t seed)
     : settings_(settings), seed_(seed) {
-    // A small table is not sharded, because each shard has an overflow bucket of its own.
+    // A small table is not sharded. Each shard has its own overflow bucket for the keys that do not fit, so
+    // sharding would multiply the rate that those keys get.
     constexpr std::uint32_t kShardedKeysMin = 1024;
     shard_count_ = !settings.key || settings.max_keys < kShardedKeysMin ? 1 : kShards;
 

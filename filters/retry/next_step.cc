@@ -18,8 +18,9 @@ constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 // many more connections the request tries.
 constexpr std::uint8_t kUnprocessedMax = 4;
 
-// A request can crash the service. Behind a port forwarder, a crash looks like an endpoint that refuses
-// connections, so the request would be resent. This limits the crashes that one request can cause.
+// Limits the resends outside the retry budget that follow a possible execution. A request can crash the
+// service. Behind a port forwarder, a crash looks like an endpoint that refuses connections, so without this
+// limit, one request could crash the service again and again.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 
 // An endpoint that turns out to belong to another service is taken out of use. This limits the resends in
@@ -54,13 +55,14 @@ bool is_connect_failure(AttemptEnd end) {
     return end == AttemptEnd::kConnectFailed || end == AttemptEnd::kNoResources || is_handshake_failure(end);
 }
 
-// Returns true if the probe found the endpoint refusing connections, and it cannot have executed the request.
+// Returns true if the endpoint cannot have executed the request, and a probe connection has found it refusing
+// connections (attempt_result.h).
 bool was_refused_unsent(const AttemptResult& result) {
     return result.probe == Probe::kRefusing && result.delivery != Delivery::kMaybeExecuted;
 }
 
-// Nothing was sent without a connection, so any request may be resent. It tries another endpoint, or waits
-// for one until `hold` expires.
+// Handles a failure to connect. This attempt sent nothing, so even a request that is not idempotent may be
+// resent. The request tries another endpoint, or waits for one until `hold` expires.
 Step after_connect_failure(const CallHistory& history, const AttemptResult& result,
                            const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
@@ -81,8 +83,9 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
     return resend(ResendReason::kNoConnection);
 }
 
-// The endpoints that rejected the request may have already left the cluster, so `endpoints` cannot tell
-// whether any are untried.
+// Handles a request that reached the sidecar of another service. Unlike in after_connect_failure(), the
+// attempts are not compared with `call.endpoints`, because the endpoints that rejected the request may have
+// already left the cluster.
 Step after_misdirection(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
@@ -113,7 +116,8 @@ Step after_reset(const CallHistory& history, const AttemptResult& result, const 
     const bool sent = result.delivery != Delivery::kNotSent;
     if (sent && !call.retryable) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
-    // Only a first attempt is pipelined, so a request is returned at most once.
+    // `returned` means that a pipelined connection gave the request back without a response. Only a first
+    // attempt is pipelined, so this happens at most once.
     if (result.returned) return resend_on_new_connection(ResendReason::kReturned);
     if (sent && call.no_implicit_retry && !call.deduplicated) return fail(ResendReason::kNoImplicitRetry);
     if (history.counted_attempts() != 1) return fail(ResendReason::kAlreadyResent);
@@ -137,8 +141,9 @@ Step after_failure(const CallHistory& history, const AttemptResult& result, cons
     if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
     if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, result, call);
 
-    // First try the resends that do not use the retry budget. An idle timeout cannot explain the reset of a
-    // new connection, so that case is left to [route.retry] if the route has it, unless the upstream
+    // First try the resends that do not use the retry budget. A reset gets such an implicit retry mainly
+    // because the upstream may have closed an idle connection. That cannot explain the reset of a new
+    // connection, so a route with [route.retry] handles that case by its own rules, unless the upstream
     // deduplicates the request.
     const bool may_retry_implicitly = result.reused || result.returned || call.deduplicated || !route;
     Step step = fail(ResendReason::kNotListed);
@@ -221,8 +226,9 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
     }
 
     Step step = after_response(history, result, call, route);
-    // The next proxy reports "not executed", but it knows only about the attempt that it rejected. Forwarding
-    // its response would hide from the client that an earlier attempt may have been executed.
+    // The next proxy reports "not executed", but it knows only about the attempt that it rejected. Fail the
+    // request instead of forwarding that response, which would hide from the client that an earlier attempt
+    // may have been executed.
     if (step.action == Step::Action::kAccept && result.proxy_refusal && history.delivered > 1 &&
         !call.read_only)
         step.action = Step::Action::kFail;

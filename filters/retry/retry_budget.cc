@@ -40,7 +40,8 @@ void RetryBudget::configure(double ratio, double min_per_second) {
 void RetryBudget::advance(Instant now) {
     const std::int64_t slot = std::chrono::floor<Slots>(now.time_since_epoch()).count();
     if (!started_) {
-        // The tokens are granted at the first use, because a reload may raise the minimum rate before then.
+        // Grant the initial tokens at the first use, and not at construction, because a reload may raise the
+        // minimum rate in between.
         started_ = true;
         tokens_ = tokens_max(min_per_second_);
         latest_ = now;
@@ -79,7 +80,8 @@ bool RetryBudget::try_retry(Instant now) {
     const bool granted = try_own(now);
     if (!floor_) return granted;
 
-    // The shared minimum rate (`floor_`) must also count the retries that this budget has already granted.
+    // `floor_` is a minimum retry rate that several budgets share. Call it even if this budget has granted
+    // the retry, because it must count those retries too.
     const bool floor_allows = floor_(now, granted);
     if (floor_allows && !granted) {
         count_retry(now);

@@ -109,7 +109,8 @@ class Maglev final : public Balancer {
         std::uint64_t skip;
     };
 
-    // Section 3.4, figure "Populate": in turns, each endpoint takes the first free slot of its list.
+    // Fills the lookup table as in section 3.4 of the Maglev paper: the endpoints take turns, and each takes
+    // the first free slot in its preference list.
     void fill(const std::vector<std::string>& ids) {
         const std::uint64_t size = maglev_table_size(ids.size());
         constexpr std::uint64_t kSkipSeed = 0x6d61676c6576;

@@ -14,9 +14,9 @@
 namespace outrider::filters {
 namespace {
 
-// Returns how many readings (ways in which a server may interpret it) a path may have after each decoding. A
-// long path may have fewer, which bounds the work. Real paths have up to 8 readings; only a crafted path has
-// more.
+// A "reading" is one way in which a server may interpret a path (path_choice.h). Returns the maximum number
+// of readings that this path may have after each decoding. The limit is lower for a long path, to bound the
+// work. Real paths have up to 8 readings; only a crafted path has more.
 std::size_t readings_max(std::string_view path) {
     constexpr std::size_t kReadingBytesMax = 32 * 1024;
     return std::clamp<std::size_t>(kReadingBytesMax / path.size(), 8, 128);
@@ -106,8 +106,8 @@ struct Destination {
     std::optional<std::size_t> range{};  // unset without a key
     std::size_t partition = 0;
 
-    // True if the rewritten path begins with "//". The reading with merged slashes never does, so such a path
-    // counts as ambiguous.
+    // True if the rewritten path begins with "//", which names a host. This is never true for the reading
+    // with merged slashes, so the readings of such a path differ, and the path counts as ambiguous.
     bool names_host = false;
 
     friend bool operator==(const Destination&, const Destination&) = default;
@@ -154,8 +154,8 @@ bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool 
 
 }  // namespace
 
-// A pattern that is not in normal form is returned unchanged, because requests are normalized before they
-// could match it.
+// A pattern that is not in normal form is returned unchanged, because a normalized request path cannot match
+// it anyway.
 std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
     std::string out(pattern);
     if (decodings == 0 || !has_escape(pattern)) return out;

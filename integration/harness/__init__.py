@@ -38,8 +38,9 @@ TAKEN = collections.deque(maxlen=500)
 def free_port():
     """Reserves an unused port below the kernel's ephemeral range.
 
-    Other test processes run concurrently, so the port stays reserved until the file's tests end, or until
-    they have reserved 500 more ports.
+    Other test processes run concurrently, so the port stays reserved until the current test file ends, or
+    until its tests have reserved 500 more ports. The reservation is an abstract Unix socket named after the
+    port.
     """
     while True:
         port = random.SystemRandom().randrange(10240, 32000)
@@ -229,7 +230,7 @@ def accepts(port, host="127.0.0.1"):
 
 def accepts_unix(path):
     """Returns whether the Unix socket accepts connections. Checking for its file is not enough, because
-    bind() creates that before listen()."""
+    bind() creates the file before listen() is called."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         return probe.connect_ex(str(path)) == 0

@@ -65,8 +65,8 @@ class Child(subprocess.Popen):
             self._wait_until_stopped()
 
     def _wait_until_stopped(self):
-        """Waits for all threads to stop. They keep serving requests until the thread that received the signal
-        is scheduled."""
+        """Waits for all threads to stop. SIGSTOP takes effect only when the thread that received it is
+        scheduled. Until then, the other threads keep serving requests."""
         deadline = time.monotonic() + DEADLINE  # the test's clock may be stopped
         with contextlib.suppress(ChildProcessError):  # the child has ended
             while not os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG):
@@ -80,8 +80,8 @@ class Child(subprocess.Popen):
 
 
 def _may_still_be_announced(child):
-    """Returns whether a background thread started this child and may be about to wait for it. In that case, a
-    later check decides."""
+    """Returns whether a background thread started this child and may be about to wait for it. If so, the
+    child's exit is left for a later check()."""
     return child.starter is not threading.main_thread() and child.starter.is_alive()
 
 

@@ -17,7 +17,7 @@ import unittest.mock
 
 from harness.built import BUILD
 
-# A wait that takes this long counts as a hang. No passing test waits for it to expire.
+# A wait that takes this long counts as a hang. A passing test never waits this long.
 DEADLINE = 60
 SLICE, SLEEP_MAX = 0.02, 0.2  # as in clock.h
 LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the fields of Clock in clock.h
@@ -31,7 +31,8 @@ def virtual():
     """Gives this process, and the children that it starts meanwhile, a new virtual clock."""
     global _shared
     with tempfile.TemporaryDirectory(prefix="clock-") as directory:
-        # Some children run as another user, and LD_PRELOAD cannot name a path with spaces.
+        # Copy the library to a public temporary directory. Some children run as another user, and LD_PRELOAD
+        # cannot name a path with spaces.
         library = shutil.copy(PROGRAMS / "libvirtual_clock.so", directory)
         path = pathlib.Path(directory, "clock")
         path.write_bytes(bytes(5 * 8))

@@ -52,8 +52,8 @@ def listener(port, name="inbound", host="127.0.0.1", **keys):
 
 
 def route(name="all", **keys):
-    """Returns a [[route]] table. The idempotency namespace defaults to the route's name. Pass `"namespace":
-    None` to omit it."""
+    """Returns a [[route]] table. The idempotency namespace defaults to the route's name. To omit the
+    namespace, set it to None."""
     if keys.get("idempotency"):
         named = {"namespace": name, **keys["idempotency"]}
         keys["idempotency"] = {key: value for key, value in named.items() if value is not None}
@@ -155,9 +155,8 @@ class Sidecar(Process):
         assert not [path for path in self.unique_paths if paths.count(path) > 1], "tests share these paths"
 
     def ready(self):
-        """Returns whether the sidecar is ready, ignoring its service and other members.
-
-        A test may start those later, or never.
+        """Returns whether the sidecar itself is ready. Its service and the other members of its group are
+        ignored, because a test may start those later, or never.
         """
         try:
             return self.admin("/ready?sidecar").status == 200

@@ -40,7 +40,8 @@ class Bench:
     def barrier(self):
         """Sends a barrier request on a new connection, waits for it at the upstream, and returns its target.
 
-        The proxy has one worker, so all earlier forwarded requests have arrived by then.
+        The proxy has one worker, so every request that it forwarded earlier reaches the upstream before the
+        barrier does.
         """
         target = b"/fence-%d" % random.SystemRandom().randrange(1 << 40)
         with self.proxy.client() as client:

@@ -29,7 +29,8 @@ class UpstreamConnection:
         self.replied = False
 
     def next_head(self):
-        """Returns the next request's headers, or None at the end. It consumes no byte in state `idle`."""
+        """Returns the next request's headers, or None at the end of the connection. While `state` is "idle",
+        it only peeks at the socket, so that settled() can still see any pending bytes."""
         self.state = "idle"
         self.replied = False
         if not self.wire.buffer:
@@ -196,8 +197,9 @@ class ScriptedUpstream:
             connection.sock.close()
 
     def defer_accepts(self):
-        """Lets a request with an idempotency key arrive while the clock is stopped. Otherwise, the sidecar
-        would poll on a timer until its connection is accepted."""
+        """Sets TCP_DEFER_ACCEPT, so that a request with an idempotency key can arrive while the clock is
+        stopped. Without that option, the sidecar waits until its connection is accepted, and checks for that
+        on a timer, which would never fire."""
         self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, DEADLINE)
 
     def clear(self, script=respond_ok):
@@ -260,7 +262,7 @@ class ScriptedUpstream:
                 exchange.read_body()
         except Truncated as error:
             if not any(request.complete is False for request in connection.requests):
-                # in the middle of the headers
+                # No request body is incomplete, so the connection ended in the middle of the headers.
                 self._note(self.errors, f"connection {connection.number}: {error}")
         except (ProtocolError, OSError) as error:
             if not connection.closed_here and not isinstance(error, OSError):

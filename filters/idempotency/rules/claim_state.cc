@@ -13,8 +13,9 @@ ClaimTransition next_claim_state(ClaimState state, ClaimEvent event) {
     const auto go = [&state](ClaimPhase phase, ClaimEffect effect = ClaimEffect::kNone) {
         return ClaimTransition{{phase, state.plan, state.displaced}, effect};
     };
-    // The limit on holding an unsent claim is extended only while the request is next in line. Otherwise,
-    // attempts that keep failing to connect could extend it without making any progress.
+    // A request that has not been sent yet may hold its claim only for a limited time (claim_state.h). Extend
+    // that time only while the request is next in line. Otherwise, attempts that keep failing to connect
+    // could hold the claim indefinitely.
     const ClaimEffect hold = state.plan == kSendSoon ? kExtendHold : kLimitHold;
     const ClaimTransition with_claim = go(kHeld, state.plan == kSendNow ? kNone : hold);
     const ClaimTransition without_claim =

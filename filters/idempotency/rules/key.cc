@@ -212,7 +212,8 @@ std::string join_key(std::span<const std::string> values) {
 }
 
 bool is_random_uuid(std::string_view key) {
-    // V is the version, and N holds the variant, without which a UUID has no version.
+    // V is the UUID's version (4 or 7). N holds its variant, which must be the standard one for V to mean a
+    // version.
     constexpr std::string_view kLayout = "xxxxxxxx-xxxx-Vxxx-Nxxx-xxxxxxxxxxxx";
     return std::ranges::equal(kLayout, key, [](char place, char c) {
         std::string_view allowed = "0123456789abcdef";

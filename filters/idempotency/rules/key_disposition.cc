@@ -13,8 +13,9 @@ constexpr KeyDisposition kUnknown{.state = KeyDisposition::State::kUnknown};
 constexpr int kGrpcCanceled = 499;
 constexpr int kGrpcDeadlineExceeded = 504;
 
-// Decides the fate of the idempotency key if the response will not be stored, and otherwise returns nullopt.
-// This needs only the response headers, so that a stalled or unread body cannot keep such a key claimed.
+// Decides what happens to the idempotency key if the response will not be stored. Returns nullopt for any
+// other response. This decision needs only the response headers, so a stalled or unread body cannot keep such
+// a key claimed.
 std::optional<KeyDisposition> after_refusal(const OwnerResponse& response, KeyPolicy policy) {
     if (response.in_flight_upstream) return kFreed;
     if (policy == KeyPolicy::kContent) return response.status >= 400 ? std::optional(kFreed) : std::nullopt;
@@ -36,17 +37,20 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
     if (response.grpc_status == kGrpcCanceled || response.grpc_status == kGrpcDeadlineExceeded)
         return after_break(response, policy);
 
-    // Only the stored response says which anonymous user may get it. If it is too large to store, release the
-    // key, which would otherwise cause other anonymous users to be rejected.
+    // Several anonymous users can share one key, and only the stored response records which of them may get
+    // it (content_copies.h). If the response is too large to store, release the key. Otherwise, the other
+    // users' requests would be rejected.
     if (policy == KeyPolicy::kContent && response.changes_cookie && response.too_large) return kFreed;
 
-    // A redirect may follow a committed change, or may lead to a login. Only a mark can tell these apart.
+    // A redirect may follow a committed change, or may just lead to a login page. On an exactly-once route,
+    // report it as a rejection: the store checks for the service's mark, which shows whether anything was
+    // committed.
     const bool exactly_once = policy == KeyPolicy::kExactlyOnce;
     const int result = response.grpc_status.value_or(response.status);
     const bool rejected = is_rejection(result) || (exactly_once && result / 100 == 3);
 
-    // The store would mistake the 200 of a failed gRPC call for a success, so report an unknown outcome and
-    // let the mark decide.
+    // A failed gRPC call has HTTP status 200, which the store would mistake for a success. Report an unknown
+    // outcome instead, so that the store decides by the service's mark.
     if (exactly_once && result != response.status && !rejected) return kUnknown;
 
     if (result >= 500 && rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown) return kUnknown;
@@ -64,10 +68,13 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
     return done;
 }
 
-// Decides the key's fate if Outrider closes a response that has no client and cannot be stored, or returns
-// nullopt if it must stay open. Clients often disconnect from a stream, which must not alert the operator
-// each time. Any other response ends by itself, and its handler may commit only then. A webhook's record
-// needs no body.
+// Handles a response whose client has left, and which cannot be stored. Returns what happens to the key if
+// Outrider should close the response, or nullopt if the response must stay open.
+//
+// Only a 2xx stream is closed, because it may never end. Its key normally counts as done: clients often
+// disconnect from streams, and an unknown outcome would alert the operator each time. Any other response ends
+// by itself, and its handler may not commit until then. Webhook mode never closes a response here, because it
+// does not store the body anyway.
 std::optional<KeyDisposition> when_unwanted(OwnerResponse response, KeyPolicy policy) {
     if (!response.is_stream || response.status / 100 != 2 || policy == KeyPolicy::kWebhook)
         return std::nullopt;

@@ -91,7 +91,9 @@ bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const Idem
     if (!claim_request.request.end_user || claim_request.request.saw_in_flight) return false;
     if (phase_at(key, claim_request.now) == KeyPhase::kInFlight) return false;
     // A key whose response was evicted is stale too. Several anonymous users can look like one user, and only
-    // the response says which of them sent the first request (filters/idempotency/content_copies.h).
+    // the stored response records which of them sent the first request
+    // (filters/idempotency/content_copies.h). Without that response, this request may be from any of them, so
+    // it must be executed.
     return key.invalidated || key.response_evicted ||
            std::max(claim_request.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
@@ -181,8 +183,9 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     if (key.reexecution) {
-        // The earlier execution's outcome stays unknown. If this claim waited for that attempt, the attempt
-        // has ended.
+        // This claim was for a second execution, so the key goes back to the first execution's unknown
+        // outcome. Unless executions may overlap, this claim was granted only after the first attempt had
+        // ended, so move attempt_end back to the time of the claim.
         key.phase = KeyPhase::kUnknown;
         key.reported = true;
         if (!key.overlaps) key.attempt_end = key.claimed;

@@ -150,8 +150,8 @@ std::vector<ReleasedRecord> IdempotencyTable::invalidate(const Digest& end_user,
             continue;
         }
 
-        // Nothing needs to be written yet. The response's record will include this flag, and without that
-        // record there is nothing to replay after a restart.
+        // The key is still in flight, so only flag it. No log record is needed yet: the response's record
+        // will include the flag, and a restart before then leaves no response to replay.
         untrack(entry);
         state.invalidated = true;
         track(entry);
@@ -249,8 +249,8 @@ bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t needed, Insta
     }
 }
 
-// The eviction is not written to the log, because recover() enforces the same limit, and it is harmless if a
-// restart brings the response back.
+// The eviction is not written to the log. It is harmless if a restart brings the response back, and recover()
+// enforces the memory limit again.
 void IdempotencyTable::evict_oldest_response() {
     Entry& entry = *with_response_.top().entry;
     KeyState& state = entry.second.state;
@@ -330,8 +330,8 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         evict_oldest_response();
 }
 
-// An evicted response may still be in the log, so this applies to every completed key, with or without a
-// response in memory.
+// Notes that the log may hold a response that is no longer needed, so that its segment gets deleted. This
+// applies to every completed key, because a response that was evicted from memory may still be in the log.
 void IdempotencyTable::note_dead_response(const Node& node) {
     if (node.state.phase == KeyPhase::kDone)
         newest_dead_response_ = std::max(newest_dead_response_, node.position);

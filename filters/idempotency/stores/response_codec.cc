@@ -58,8 +58,8 @@ std::optional<std::string> compressed(std::string_view content) {
     const std::size_t size = ZSTD_compressCCtx(context.get(), frame.data(), frame.size(), content.data(),
                                                content.size(), kCompressionLevel);
     if (ZSTD_isError(size) != 0 || size > content.size() - content.size() / 16) return std::nullopt;
-    // Return a copy without spare capacity, because the size limits of the stores' queues would not count
-    // that capacity.
+    // Return a copy without spare capacity. The stores limit their queues by the size of each response, so
+    // spare capacity would be memory that no limit counts.
     return frame.substr(0, size);
 }
 

@@ -14,10 +14,10 @@ KEYS = [f"q/{i}" for i in range(8)]
 ACTION_PERCENT = {"put": 30, "delete": 6, "transaction": 10, "cas": 20, "read": 24, "serializable": 10}
 CALM = "q/calm"  # written after the last fault
 RANGE = {"key": text("q/"), "range_end": text("q0")}
-# These errors are permitted. All but the last two leave a write's outcome unknown.
+# Clients may get these errors during a fault. All but the last two leave a write's outcome unknown.
 REFUSALS = ("etcdserver: request timed out", "etcdserver: leader changed", "etcdserver: no leader",
             "etcdserver: server stopped", "etcdserver: too many requests")
-# A retried write gets this error when it took effect and its response was not stored.
+# A retried write gets this error if its first attempt took effect, but the response was too large to store.
 GONE = "the command took effect when it was first sent; its answer was too large to be kept"
 
 

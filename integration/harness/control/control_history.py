@@ -1,7 +1,7 @@
 """Checks that a single order of all writes explains every response that the clients saw. It does no I/O.
 
-The order comes from the cluster itself: a watch from the first revision. It is the witness of a
-linearization, and every response must agree with it:
+The order comes from the cluster itself, through a watch from the first revision. If the cluster is
+linearizable, every response agrees with that order:
 
   * A write that was acknowledged with revision r is revision r, with these changes. No value appears twice.
   * A write that was definitely refused does not appear. A write without a response may appear.
@@ -99,7 +99,8 @@ class Floor:
 def effects_of(calls, order, others):
     """Returns the revision at which each call took effect (by id), and the violations found.
 
-    A deletion without a response has no value that identifies it, so each such call may explain one deletion.
+    A deletion has no unique value that identifies its call. Each delete call without a response may therefore
+    account for any one deletion of its key.
     """
     wrong = []
     effects = {}

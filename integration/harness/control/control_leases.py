@@ -1,8 +1,9 @@
 """Lease holders for a control plane under faults, and a check that no lease expires early.
 
-A lease lives at least its TTL from the start of any acknowledged renewal, because the leader resets
-its timer after that moment. Killed, paused and new leaders and wall clock jumps must not shorten
-it. If a leader's monotonic clock runs fast, the lease may be shorter by the clock's error.
+After an acknowledged renewal, a lease must live for at least its TTL, counted from when the renewal was sent.
+That is because the leader resets its timer only after receiving the renewal. Killing, pausing or replacing
+the leader must not shorten the lease, and neither must a jump of the wall clock. If a leader's monotonic
+clock runs fast, the lease may be shorter by the clock's error.
 control_view.py checks that every lease ends.
 """
 import dataclasses
@@ -84,8 +85,8 @@ class Holder:
 def check_leases(leases, watches, fast=0.0):
     """Yields a sentence for each lease that expired early. `watches` is as in control_history.
 
-    A watch delivers a change after it happened, so an early event proves an early expiry. `fast` is the
-    fraction by which a leader's clock may run fast.
+    A watch delivers a deletion only after it has happened, so an event that arrives too early proves that the
+    lease expired too early. `fast` is the fraction by which a leader's clock may run fast.
     """
     of_key = {lease.key: lease for lease in leases}
     for name, events in watches.items():

@@ -19,7 +19,8 @@ CONTROL_SECRET = "the tests' secret, with: 32 characters or more"
 
 
 def token_field(secret):
-    """Returns the header that presents a secret. Tokens outlive an upgrade, so their form is fixed."""
+    """Returns the header that proves knowledge of a secret. Never change the hashed text, because existing
+    tokens must keep working after an upgrade."""
     bare = secret.rstrip("\r\n").encode()
     return {"Authorization": hmac.digest(bare, b"outrider quorum client", "sha256").hex()}
 

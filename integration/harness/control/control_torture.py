@@ -173,7 +173,8 @@ class Killer:
         clock.sleep(self.rng.uniform(0, most))  # pause between faults
 
     def progress(self):
-        """Waits for a new write to be acknowledged. Each client may already have one in flight."""
+        """Waits until a write that begins after this call is acknowledged. Each client may already have one
+        write in flight, so that takes one more acknowledgment than there are clients."""
         goal = self.history.acknowledged + self.clients + 1
         wait_until(lambda: self.history.acknowledged >= goal, DEADLINE, "another acknowledged write")
 

@@ -1,7 +1,8 @@
 """A service of real sidecars around a control plane, for the tests of rollouts.
 
-Each sidecar reaches the control plane through relays of its own, which a test can stop. With a links.Network
-each sidecar lives in a network namespace, and a cut drops its packets instead.
+Each sidecar reaches the control plane through relays of its own, and a test cuts it off by stopping them.
+With a links.Network, each sidecar lives in a network namespace, and is cut off by dropping its packets
+instead.
 """
 import collections
 import contextlib
@@ -71,7 +72,7 @@ class Relay:
 
 
 class Instance(Sidecar):
-    """One sidecar. `routes` and `control` are parts of its file that a test may change."""
+    """One sidecar. `routes` and `control` are parts of its config file that a test may change."""
 
     def __init__(self, owner, member, routes, service):
         self.network, self.number = owner.network, len(owner.all_sidecars) + 1

@@ -1,6 +1,7 @@
 """Writers that retry each write at any node until it is acknowledged.
 
-The writes are unconditional puts, so a key's version counts every execution.
+The writes are unconditional puts, so a key's version counts how often they were executed, and reveals a
+duplicate.
 """
 import contextlib
 import http.client

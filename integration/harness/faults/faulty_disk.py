@@ -196,7 +196,8 @@ class VirtualDisk:
             self.sync_all(child)
 
     def lose(self, rng, spare=True):
-        """Simulates a power loss. With `spare`, some unsynced data survives and counts as synced."""
+        """Simulates a power loss. With `spare`, a random part of the unsynced data survives, and counts as
+        synced from then on."""
         self._lose(self.top, rng, spare, set())
 
     def _lose(self, inode, rng, spare, seen):
@@ -234,7 +235,8 @@ class VirtualDisk:
 
 
 def mixed(old, first, beyond, rng):
-    """Returns `first`, mixed with pieces of the earlier and later versions."""
+    """Simulates torn writes. Returns the file content `first`, mixed at random with sectors or pages of its
+    earlier version `old` and its later version `beyond`."""
     how = rng.choice(["none", "tail", "pages", "sectors"])
     if how == "none":
         return first

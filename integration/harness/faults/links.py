@@ -4,8 +4,8 @@ Unlike peer_relay.py, it drops packets silently: connections do not close, TCP b
 interfaces go down. The switch is a process that forwards frames between TAP devices, because some machines
 lack tc netem.
 
-It needs only a user namespace, in which enter() restarts the program. Most containers and some hardened
-kernels forbid that; Unavailable then gives the reason.
+The network needs no privileges, only a user namespace, in which enter() restarts the program. Most containers
+and some hardened kernels forbid user namespaces. In that case, enter() raises Unavailable with the reason.
 
 The switch reads these commands on stdin and replies `done`: `cut FROM TO`, `loss SHARE`, `delay SECONDS`,
 `heal`. Port 0 belongs to the clients and gets no loss or delay. The switch exits when stdin closes.

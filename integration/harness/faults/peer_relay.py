@@ -1,7 +1,8 @@
 """Relays between the nodes of a control plane, so that a test can cut each direction separately.
 
 The relays run in their own process, so that the tests' threads cannot delay an election. They need no
-privileges. All nodes share one list of peers, so a relay reads the caller's name from the handshake.
+privileges. All nodes connect to the same relay for a given peer, so the relay reads the handshake to learn
+which node is calling.
 
 A held direction acts like a network that drops packets. Data and closes wait until the partition heals, as
 with TCP's retransmissions, and handshakes get no reply. Unlike in a real network, the opposite direction
@@ -135,8 +136,8 @@ class Relay:
             else:
                 self.held.clear()
                 self.delay = 0
-                # Close the connections whose handshake is incomplete. Their packets were lost, so they must
-                # not complete later.
+                # Close the connections whose handshake is incomplete. A real partition would have lost their
+                # packets, so they must not complete after it heals.
                 for pair in [pair for pair in self.pairs if not all(end.delivered for end in pair)]:
                     self._close(pair)
             for pair in list(self.pairs):

@@ -143,8 +143,8 @@ def attempt(key, handler, isolation, mark_first, commit, report):
     """Runs one attempt in four steps: the claim, two statements, and the end of the transaction. Yields
     between the steps.
 
-    The key lease expires immediately, so only the mark prevents two attempts from both committing. Between
-    the two statements, the lease is renewed and again expires immediately.
+    The key lease expires immediately, so only outrider.mark() prevents two attempts from both committing.
+    Between the two statements, the lease is renewed and again expires immediately.
     """
     claim = key.claim(lease=0)
     if claim.result != "claimed":

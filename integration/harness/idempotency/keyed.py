@@ -179,8 +179,8 @@ class StoreKind:
 
 def warm_up_body():
     """Returns a route whose requests claim a key and reach no upstream, so they leave no record."""
-    # Use `discover`. With `endpoints`, the cluster would count as a dead local service, and the sidecar would
-    # close its ports and connections.
+    # Use `discover`. With `endpoints` on loopback, the sidecar would take this cluster for its own service,
+    # find that service dead, and close its ports and connections.
     return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere",
                   idempotency={"store": "keys"})
             + cluster("nowhere", discover="dns:localhost:1", limits={"hold": "0s"}))
@@ -189,7 +189,8 @@ def warm_up_body():
 def wait_for_store(sidecar):
     """Waits until every worker is connected to the store.
 
-    The chance that twenty connections in a row all miss one worker is about one in a million.
+    Each request uses a new connection, which may reach any worker. The chance that twenty in a row all miss
+    one worker is about one in a million.
     """
     def all_connected():
         responses = (sidecar.get("/warm-up", fields=[("Idempotency-Key", fresh_key("warm"))], method="POST",

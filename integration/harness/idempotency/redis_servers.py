@@ -122,8 +122,9 @@ class Server(Process):
 
 
 class Cluster(contextlib.ExitStack):
-    """A cluster whose masters share the slots evenly, and have `replicas` each. The `empty` masters have no
-    slot. The attributes `slot`, `owner` and `replicas` describe the shard of `tag`."""
+    """A Redis Cluster whose `masters` share the slots evenly. Each of them has `replicas` replicas, and
+    `empty` further masters have no slot. The attributes `slot`, `owner` and `replicas` describe the shard of
+    `tag`."""
 
     def __init__(self, masters, replicas=0, tag="keys", lines=(), empty=0, **options):
         super().__init__()
@@ -338,7 +339,8 @@ def cluster_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", ki
             replicas = [node for node in shard if node is not master]
             if kill:
                 master.kill()
-            # The masters refuse to vote again too soon after their last vote, so the request is repeated.
+            # The masters refuse to vote again too soon after their last vote, so CLUSTER FAILOVER is
+            # repeated.
             for tick in itertools.count():
                 if any(map(is_master, replicas)):
                     break

@@ -58,8 +58,8 @@ def helm_directory(major):
 class ApiServer:
     """The API server and its store, without controllers. Skips the test if a tool is missing.
 
-    `store` is "etcd", "quorum", or the URLs of a running store. The processes ("parts") are named apiserver,
-    and either etcd or quorum-0 to quorum-2.
+    `store` is "etcd", "quorum" (Outrider's control plane), or the URLs of a running store. The processes
+    ("parts") are named apiserver, and either etcd or quorum-0 to quorum-2.
     """
 
     start_command = "light"
@@ -67,8 +67,8 @@ class ApiServer:
     def __init__(self, store="etcd", flags=()):
         self.settings = {"KUBE_API_FLAGS": " ".join(flags), "KUBE_OWNER": str(os.getpid()),
                          "KUBE_PORTS": " ".join(str(free_port()) for _ in range(7))}
-        # These parts are outrider processes that children.py cannot see, so this class watches
-        # them.
+        # scripts/cluster starts these outrider processes, so children.py cannot see them crash. __exit__()
+        # checks them instead.
         self.watched = {f"quorum-{n}" for n in range(3) if store == "quorum"}
         if store == "quorum":
             self.settings["KUBE_QUORUM"] = PROGRAM
@@ -227,8 +227,7 @@ class Cluster(ApiServer):
         return self.script("run", *command, **options)
 
     def image(self, name, *programs):
-        """Builds an image, and returns its name. scripts/lib/cluster-image.py explains
-        `programs`."""
+        """Builds an image, and returns its name. scripts/lib/cluster-image.py explains `programs`."""
         self.script("image", name, *programs)
         return name
 

@@ -54,7 +54,7 @@ class Reader:
             # Where a command names the guide's namespace `shop`, substitute the test's namespace.
             line = re.sub(r"(-n|namespace|secrets) shop\b", rf"\1 {self.namespace.name}", line)
             if line.endswith("&"):
-                # Wait for the first line from `kubectl port-forward`, as a person would.
+                # Wait for the first line from `kubectl port-forward`, as a reader of the guide would.
                 script += [f"{line[:-1]} >background &",
                            "until [ -s background ]; do kill -0 $!; sleep 1; done"]
             else:

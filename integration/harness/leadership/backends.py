@@ -1,10 +1,10 @@
 """The backends that elect a group's leader, as parameters of the fixture `backend`.
 
-A test takes the fixture `quorum` (leadership/conftest.py), and passes it to its group:
+A test takes the fixture `control_plane` (leadership/conftest.py), and passes it to its group:
 
     @on_backends(MEMBERS, OUTRIDER.marked("slow"))
-    def test_a_leader_is_elected(quorum):
-        with Group(quorum=quorum) as group:
+    def test_a_leader_is_elected(control_plane):
+        with Group(control_plane=control_plane) as group:
             group.leader()
 """
 import contextlib

@@ -16,9 +16,9 @@ def digest(body):
 class BusyLedger(Ledger):
     """Records and returns the digest of each body.
 
-    /gated responds when `gate` is set, and /sleep/SECONDS after that time. /events is an event stream of the
-    request's token, and /gated/events becomes one. With `hangs`, even health checks wait for the gate.
-    /early responds before it reads the body, and /echo returns the body itself.
+    /gated responds when `gate` is set, and /sleep/SECONDS after that time. /events streams events that carry
+    the request's fencing token, and /gated/events does so once the gate is set. With `hangs`, even health
+    checks wait for the gate. /early responds before it reads the body, and /echo returns the body itself.
     """
 
     def __init__(self):

@@ -30,7 +30,7 @@ class Ledger(ScriptedUpstream):
         self.writes = []
         self.partitions = []  # (partition, token) of each write, in a group that has partitions
         self.healthy = True
-        # If set, each response reports this as the highest token.
+        # If set, each response reports this as the highest fencing token that the service has seen.
         self.knows = None
         # If set, this replaces the echoed body.
         self.large = None
@@ -59,8 +59,8 @@ class Ledger(ScriptedUpstream):
 class Group:
     """Runs three sidecars, each with a service of the class `kind`.
 
-    If `quorum` is a control plane from coordination.py, it keeps the leases. Otherwise, the members
-    vote. `leadership` holds further settings of [leadership.ledger].
+    If `control_plane` is a cluster from coordination.py, it keeps the leases. Otherwise, the members vote.
+    `leadership` holds further settings of [leadership.ledger].
     """
 
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, control_plane=None, health=QUICK_CHECK,
@@ -129,9 +129,9 @@ class Group:
     def assert_writes_once_in_order(self, acknowledged=()):
         """Asserts that each acknowledged write ran once, and that tokens never decrease across all ledgers.
 
-        There is one exception, and it is why tokens exist. A worker that was frozen between its lease check
-        and its system call sends one write when it resumes. That write has the old token, and is never
-        acknowledged.
+        There is one exception to the order, and it is why fencing tokens exist. A worker that was frozen
+        between checking its lease and sending a write still sends that write when it resumes. The write has
+        the old token, and is never acknowledged.
         """
         highest = itertools.accumulate((token for token, _ in self.written), max)
         late = [body for (token, body), known in zip(self.written, highest) if token < known]

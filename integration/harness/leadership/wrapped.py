@@ -64,8 +64,8 @@ class Wrapper(Restartable):
 
 class Member(Sidecar, Restartable):
     def ready(self):
-        """Returns whether the admin API responds. Members start one after another, and a member cannot become
-        ready alone."""
+        """Returns whether the admin API responds. Waiting for /ready would hang, because members start one
+        after another, and a member cannot become ready alone."""
         with contextlib.suppress(OSError, ProtocolError, Truncated):
             return self.admin("/leader").status == 200
 
@@ -73,12 +73,12 @@ class Member(Sidecar, Restartable):
 class ColdGroup:
     """Three sidecars, each with its `wrapper`. The programs share the directory `shared`.
 
-    `program(port, shared)` returns a command. With `health` = None the group has no route. If
-    `quorum` is a control plane from coordination.py, it keeps the leases. If `kubernetes` is the
-    environment of a service account, a Kubernetes Lease is used.
+    `program(port, shared)` returns a command. With `health` = None the group has no route. If `control_plane`
+    is a cluster from coordination.py, it keeps the leases. If `kubernetes` is the environment of a service
+    account, a Kubernetes Lease is used.
 
-    Each program's processes hold a file lock. A program that starts while the lock is held fails
-    the test.
+    Each program's processes hold a file lock. If a program starts while another one holds the lock, the two
+    have overlapped, and the test fails.
     """
     LOCKED = 'exec 9>>"$0/lock"; flock -n 9 || echo "$OUTRIDER_FENCING_TOKEN" >>"$0/overlaps"; ' \
              'echo "$OUTRIDER_FENCING_TOKEN" >>"$0/tokens"; "$@"; exit'

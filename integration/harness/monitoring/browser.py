@@ -43,7 +43,7 @@ class Browser:
                 "pageLoadStrategy": "normal" if awaits_pages else "none",
                 "goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}}})
             self.session = f"/session/{started['sessionId']}"
-            # A window has a minimum width, but an emulated phone does not.
+            # Chromium enforces a minimum window width, so emulate a phone to get a narrower page.
             self.command("Emulation.setDeviceMetricsOverride", width=width, height=height,
                          deviceScaleFactor=1, mobile=width < 500)
             self.command("Emulation.setEmulatedMedia",

@@ -41,12 +41,13 @@ class Payment:
     tries: list = dataclasses.field(default_factory=list)
     decline_status: int = DECLINED
     caller: str = ""  # empty without credentials
-    # Callers choose their keys independently, so a payment may be sent with the key of another caller's.
-    # A correction is sent with the key of its declined payment.
+    # If set, this is sent as the idempotency key instead of `key`. Callers choose their keys independently,
+    # so it may be the key of another caller's payment. A corrected payment also uses this field, to reuse the
+    # key of the declined payment that it corrects.
     colliding_key: str = ""
-    # These tries had the same order, but another caller's credentials.
+    # The tries that sent this payment's order with another caller's credentials.
     copies: list = dataclasses.field(default_factory=list)
-    # The same order is sent with other bytes.
+    # If true, the order is serialized differently: the same JSON in other bytes.
     reencoded: bool = False
 
     @property
@@ -83,8 +84,9 @@ class Cut(Fault):
     """A fault that interrupts requests at the replica `where`: a kill, a drain timeout, or the expiry of a
     leader's lease.
 
-    `unseen_max` limits how many payments it may excuse that were sent to the service but not read yet, or
-    were next in line. A service that outlives the cut may go on reading such payments for `backlog_seconds`.
+    The cut may also excuse up to `unseen_max` payments that no handler has seen, because they were sent but
+    not read yet, or were next in line. A service that outlives the cut may go on reading such payments for
+    `backlog_seconds`.
     """
     where: str
     unseen_max: int = 0
@@ -153,7 +155,8 @@ def take_excuse(payment, executions, unseen_left):
         return True
     if any(cut.interrupts(payment, one) for cut in unseen_left for one in executions):
         return True
-    # A payment that has reached a handler is queued again only if its batch was rejected.
+    # A payment that has reached a handler can be waiting in a queue again only if its batch was rejected with
+    # a 4xx. In any other case, it does not count as unseen.
     if any(one.status // 100 != 4 for one in executions):
         return False
     for cut, left in unseen_left.items():

@@ -49,7 +49,8 @@ class AuditedShop(Process):
         return ["env", *(f"{name}={value}" for name, value in self.variables.items()), *self.words]
 
     def ready(self):
-        """Sends a request, because gunicorn listens before it has a worker."""
+        """Returns whether the shop is ready. This takes a request, because gunicorn listens before it has a
+        worker."""
         try:
             with RawClient(self.port) as client:
                 return self.words[0] == "node" or ask(client, last=True).status == 200

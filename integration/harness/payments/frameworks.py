@@ -74,7 +74,7 @@ class FrameworkShop(Process):
 
 
 class ExactlyOnceSidecar(Sidecar):
-    """Runs the guide's command. `fence` replaces its option --exactly-once."""
+    """Runs the guide's command. If `exactly_once` is given, those words replace the option --exactly-once."""
 
     def __init__(self, shop, postgres, exactly_once=None):
         super().__init__("")
@@ -138,8 +138,7 @@ def pay_under_kills(shop, postgres, is_exactly_once=True, kills=6, request=reque
             goal = booked() + rng.randint(5, 20)
             payers.burst(30)
             wait_until(lambda: booked() >= goal and is_committing(), what="payments in flight")
-            # The kills rotate through both processes, only the one that clients connect to, and only the
-            # shop.
+            # Take turns killing both processes, only the process that clients connect to, and only the shop.
             began, victims = clock.now(), (replica, replica[-1:], replica[:1])[number % 3]
             for process in reversed(victims):
                 process.kill()

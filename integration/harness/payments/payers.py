@@ -49,12 +49,13 @@ class Payers:
     try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
 
     With `repeats`, each payment is sent again after its result: at once, or after all faults. With
-    `two_callers`, each fourth payment is Bob's, and has the key of one of Ann's. Each caller also sends a
-    duplicate of the other's successful payments. `request` must then use `caller` and `idempotency_key`.
+    `two_callers`, every fourth payment is Bob's, and uses the same idempotency key as one of Ann's. Each
+    caller also sends a duplicate of the other's successful payments. `request` must then use the payment's
+    `caller` and `idempotency_key`.
 
-    Half of the keys are UUIDs. With `reencodes`, the duplicate of such a payment also has other bytes, which
-    only an exactly-once route recognizes. With `corrects`, a payment whose decline was replayed is followed
-    by a valid payment with the same idempotency key.
+    Half of the keys are UUIDs. With `reencodes`, the other caller's duplicate of a payment with a UUID is
+    also serialized differently, so that only an exactly-once route recognizes it. With `corrects`, a payment
+    whose decline was replayed is followed by a valid payment with the same idempotency key.
     """
 
     def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,
@@ -107,7 +108,7 @@ class Payers:
     async def _pay(self, number, delay):
         await asyncio.sleep(delay)
         rng = random.Random(f"{SEED}:{number}")
-        # Callers never choose the same UUID, so only the other kind of key collides.
+        # Two callers never choose the same UUID, so only keys of the form "payment-N" are made to collide.
         is_uuid = number % 4 < 2
         key = str(uuid.UUID(int=rng.getrandbits(128), version=4)) if is_uuid else f"payment-{number}"
         payment = Payment(key, declined=rng.random() < self.declined, decline_status=self.decline_status)
@@ -131,7 +132,8 @@ class Payers:
                 await self._finishing.wait()
                 await asyncio.sleep(rng.random())
             await self._retry_until_final(payment, rng, TIMEOUT)
-            # An abandoned try may still be queued, and could be executed again once its decline is replaced.
+            # Send no correction if any try got no response. That try may still be queued, and could be
+            # executed again once the correction has replaced the stored decline.
             if self.corrects and payment.declined and all(one.status != 0 for one in payment.tries):
                 correction = dataclasses.replace(payment, key=f"{key}-corrected", declined=False, tries=[],
                                                  colliding_key=payment.idempotency_key)

@@ -26,7 +26,8 @@ def says(status, body=b"no", fields=()):
 
 @contextlib.contextmanager
 def behind(sidecar, app, requests, first, queued=True):
-    """Sends `requests` while the gate blocks a first call. Yields the first client and the others."""
+    """Sends the request `first`, whose upstream call the script of `app` must block, and then sends
+    `requests`. Yields the client of `first`, and a list of the other clients."""
     before = len(app.requests)
     with contextlib.ExitStack() as stack:
         leader = stack.enter_context(RawClient(sidecar.port))

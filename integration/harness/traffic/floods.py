@@ -73,8 +73,8 @@ def cpu_ms_by_thread(server):
 def probe(server, port, path, timeout=DEADLINE):
     """Sends a request on a new connection. Returns its wait, and whether it succeeded.
 
-    The wait is in milliseconds of the CPU time of the server's busiest thread, which other work on the
-    machine hardly changes.
+    The wait is measured in milliseconds of CPU time used by the server's busiest thread. Unlike elapsed time,
+    that measure hardly depends on other work on the machine.
     """
     before, status = cpu_ms_by_thread(server), None
     with contextlib.suppress(OSError, ProtocolError, AssertionError):

@@ -71,9 +71,11 @@ def memory_of(proxy, shop):
 
 
 def awaits_accept(socket_line):
-    """Returns whether a line of `ss -e` shows a socket in the accept queue, which no cgroup pays for yet.
+    """Returns whether a line of `ss -e` shows a socket in the accept queue. Such a socket has no inode, and
+    its memory is not charged to any cgroup yet.
 
-    A socket that the proxy has closed has no inode either, but it is in another state, and is still charged.
+    A socket that the proxy has closed has no inode either, but is still charged. The state tells the two
+    apart.
     """
     return socket_line.startswith(("ESTAB", "CLOSE-WAIT")) and " ino:0 " in socket_line
 

@@ -11,7 +11,8 @@ MIB = 1 << 20
 
 
 def memory_limit(directory, limit):
-    """Returns a prefix that runs a program under a limit in MiB, or skips the test."""
+    """Returns a command prefix that makes a program see a cgroup memory limit of `limit` MiB, or skips the
+    test. The kernel does not enforce the limit."""
     (directory / "cgroup").mkdir(exist_ok=True)
     (directory / "cgroup/memory.max").write_text(f"{limit * MIB}\n")
     prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"',

@@ -76,8 +76,8 @@ class ReplicatedShop(contextlib.ExitStack):
         if self.has_leader:
             wait_until(lambda: "first" in may_lead(self.second), what="a follower")
         self.surrounding.prepare(self)
-        # The virtual clock notices new processes only every five time slices, and each settle() waits for
-        # two.
+        # Make sure that the virtual clock has noticed the new processes. It looks for them only every five
+        # time slices, and each settle() waits for two slices.
         for _ in range(3):
             clock.settle()
 

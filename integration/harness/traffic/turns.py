@@ -6,7 +6,8 @@ import signal
 
 @contextlib.contextmanager
 def in_one_turn(process):
-    """The process finds all input of the block at once, in the order in which it was sent."""
+    """Freezes the process during the block. It then finds all input of the block at once, in the order in
+    which it was sent."""
     process.signal(signal.SIGSTOP)
     os.waitid(os.P_PID, process.child.pid, os.WSTOPPED | os.WNOWAIT)
     try:

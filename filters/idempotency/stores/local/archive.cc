@@ -1,4 +1,5 @@
-// Loads an archive, and adds and deletes its packs.
+// Loads an archive, and adds and deletes its packs. A pack is a set of files with keys that expire at about
+// the same time (archive.h).
 #include "filters/idempotency/stores/local/archive.h"
 
 #include <algorithm>
@@ -98,8 +99,8 @@ Result<void> Archive::load(const ClockAnchor& now) {
     head_ = head.value_or(ArchiveHead{.salt = files_.random()});
     Result<void> summaries = load_summaries();
 
-    // The archive's clock is never set earlier than its latest claim, so a key lives for at most one TTL
-    // after a start.
+    // Never set the archive's clock earlier than the latest claim in any pack. This way, even if the wall
+    // clock went back, a key expires at most one TTL after startup.
     std::int64_t micros = head ? now.wall.unix_micros - head->offset_micros : 0;
     if (packs_.empty()) micros = now.wall.unix_micros;
     for (const auto& [id, pack] : packs_)
@@ -147,8 +148,8 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
         return std::ranges::binary_search(sorted_names, files.name(suffix));
     };
     const Result<PackSummary> summary = files.read_summary();
-    // Even if the pack's key file is missing, an intact index still keeps retries from being executed. Any
-    // other incomplete pack is left over from a crash.
+    // A pack without its key file is usually left over from a crash, and is deleted. But keep the pack if its
+    // index is intact, because the index alone keeps retries from being executed.
     if (!has(PackFiles::kKeys)) {
         const Result<void> verified = verify_pack_index(files, summary);
         if (!verified && !is_damage(verified.error())) return verified.error();
@@ -188,7 +189,7 @@ Result<void> Archive::load_filter() {
         return Error{options_.directory +
                      " has too many key files; the store recovers when some of them expire"};
 
-    // The filter of a failed load is freed first, so that two large filters never exist at once.
+    // Free the filter left by a failed load first, so that two large filters never exist at once.
     filter_ = PackFilter(options_.max_memory);
     filter_ = PackFilter(options_.max_memory, items);
     for (auto& [id, pack] : packs_) {
@@ -211,9 +212,10 @@ void Archive::follow_wall_clock(const ClockAnchor& now) {
     if (step > -kClockStep) lower_offset_at_.reset();
     if (std::chrono::abs(step) < kClockStep) return;
 
-    // A clock that was set back may be corrected while the process is down. With the lower offset, the
-    // existing keys would then expire early. Keep the higher offset until they have expired, because it can
-    // only make them expire late.
+    // The wall clock was set back, which lowers its offset from the archive's clock. Suppose that the lower
+    // offset were saved, and the wall clock were corrected while the process is down: the existing keys would
+    // then expire early. So keep the old, higher offset until those keys have expired. At worst, it makes
+    // them expire late.
     if (step < Duration{} && !packs_.empty()) {
         if (!lower_offset_at_) lower_offset_at_ = totals_.last_expiry;
         if (now.instant < *lower_offset_at_) return;
@@ -287,8 +289,8 @@ Result<void> Archive::forget(const Digest& key, Instant now) {
     const auto found = find(key, now, kByKey, Search::kAll);
     if (!found) return found.error();
 
-    // A pack whose write failed may contain the key. Delete it durably, so that it cannot reappear after a
-    // crash.
+    // The leftover files of a pack whose write failed may also contain the key. Delete those files durably,
+    // so that the key cannot reappear after a crash.
     if (auto deleted = delete_garbage(garbage_.size()); !deleted) return deleted;
     if (const wal::IoError error = files_.sync_directory(options_.directory))
         return wal::failed("sync", options_.directory, error);

@@ -1,4 +1,5 @@
-// Finds and lists the keys of an archive.
+// Finds and lists the keys of an archive. archive.h explains packs, and rules/rules.h explains operations,
+// rejections and corrections.
 #include <algorithm>
 #include <charconv>
 #include <iterator>
@@ -38,8 +39,9 @@ std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
     return cursor;
 }
 
-// Returns true if `other` is a rejection that a later request with the same key has replaced with `entry`.
-// Generations may start again after a restart, so they only break ties.
+// Returns true if `other` is a rejection that `entry`, a later request with the same key, has replaced. Claim
+// times decide which is later. Generation numbers only break ties, because they may start over after a
+// restart.
 bool replaces_rejection(const ArchivedKey& entry, const ArchivedKey& other) {
     if (!other.state.rejected) return false;
     return !entry.state.rejected || std::pair(entry.state.claimed, entry.state.owner.generation) >
@@ -92,8 +94,8 @@ std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request
             return unreadable(response.error());
         }
     }
-    // The request is no correction, so claim() claims nothing. It needs no generation, and asks for no
-    // write.
+    // The archived entry still applies, so claim() only computes the result. It claims nothing, needs no
+    // generation, and asks for no write.
     return claim(key.state, claim_request, policy, Generation{}).result;
 }
 
@@ -115,8 +117,10 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
     auto candidates = filter_.candidates(hash);
     std::ranges::sort(candidates, std::greater(), last_claim_of);
 
-    // Any client can leave a rejection of one key in every pack, so the search stops before the older packs.
-    // The margin covers two copies of one entry, whose times differ slightly after a restart.
+    // Stop at the packs that are older than an entry already found. Otherwise, a client could slow down the
+    // search by getting one key rejected again and again, which leaves an entry in every pack. The margin of
+    // two clock steps still finds a second copy of the same entry, whose time can differ slightly after a
+    // restart.
     Instant replaced_before = Instant::min();
     for (const std::uint64_t pack_id : candidates) {
         if (search == Search::kNewest && last_claim_of(pack_id) < replaced_before) break;
@@ -214,8 +218,9 @@ Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cau
         return index;
     }
 
-    // The rebuilt index is missing the damaged keys. Unless the stored index is damaged too, fail instead,
-    // because it has those keys and may be readable next time.
+    // The key file is damaged, so the rebuilt index is missing some keys. If the stored index only had a read
+    // error, fail instead of using the rebuilt one. The stored index has all keys, and may be readable next
+    // time.
     if (!is_damage(cause)) return cause;
 
     // A size of 0 means that the stored summary was unreadable. In that case, use the rebuilt one, even

@@ -7,7 +7,8 @@
 namespace outrider::idempotency {
 namespace {
 
-// Files are sized so that max_memory and the disk can each hold at least this many of them.
+// Log segments and packs (the archive's files, see archive.h) are sized so that max_memory and the disk can
+// each hold at least this many of them.
 constexpr std::uint64_t kFilesInMemory = 16;
 constexpr std::uint64_t kFilesOnDisk = 64;
 
@@ -188,7 +189,8 @@ std::uint64_t Archiver::log_reserve() const {
            kLogBytesPerTableByte * (table_.stored_bytes() - table_.final_bytes());
 }
 
-// The table needs memory for two packs, and the same amount again for the keys in flight.
+// The table needs memory for two packs' worth of completed keys, and the same amount again for the keys in
+// flight.
 std::uint64_t Archiver::table_reserve() const {
     return 4 * file_bytes_max(settings_);
 }
@@ -222,8 +224,8 @@ void Archiver::enforce_limits() {
     const bool awaits_packs = backlog != 0 && table_.bytes() > room;
     table_.set_room({room}, why_full_.empty() && !awaits_packs);
 
-    // The keys of content-based deduplication are never archived, and any client can pose as many users, so
-    // those keys are limited to a fixed share.
+    // Limit the keys of content-based deduplication to a fixed share of the table. They are never archived,
+    // so a client that poses as many users could otherwise fill the table.
     table_.set_room_for_people(2 * file_bytes());
 }
 

@@ -73,7 +73,7 @@ void LocalClient::close() {
         handle_->loop = nullptr;
     }
 
-    // The reports from this loop iteration are still submitted, ahead of this command.
+    // Commands that were queued in this loop iteration are still submitted, ahead of ClientGone.
     commands_.push_back({.ticket = {.client = handle_->id}, .what = ClientGone{}});
     on_turn_end();
 }

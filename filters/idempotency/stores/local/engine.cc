@@ -13,14 +13,16 @@ namespace {
 
 constexpr std::size_t kBucketsMax = std::size_t{4} << 20;
 
-// One round moves about this many bytes of keys, plus the size of the previous round's records.
+// A round "moves" keys by appending their records to the log again (engine.h). It moves about this many
+// bytes, plus the size of the previous round's records.
 constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;
 
 // A key may outlive its TTL by this much, to allow for a late response.
 constexpr Duration kLateTime = std::chrono::seconds(60);
 constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
 constexpr int kSegmentsPerTtl = 24;
-// A sweep may rewrite every key, so it must be rare even with a short TTL.
+// A sweep moves the live keys out of a segment that holds an expired response, so that the segment can be
+// deleted. That may rewrite every key, so this delay keeps sweeps rare even with a short TTL.
 constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
 // When a memory store is full, it evicts only keys that are older than this.
@@ -57,8 +59,8 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
     return largest;
 }
 
-// Returns the table's memory limit during recovery. The log may have been written with a larger max_memory,
-// and its responses need the memory only until they are archived.
+// Returns the table's memory limit during recovery, which may exceed max_memory. The log may have been
+// written with a larger max_memory, and its responses need the extra memory only until they are archived.
 Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<Bytes> memory_limit,
                          std::uint64_t other_bytes) {
     if (!memory_limit) return std::max(settings.max_memory, config::StoreSettings{}.max_memory);
@@ -77,7 +79,8 @@ RoundLimits limits_of(const config::StoreSettings& settings) {
 
     limits.log = settings.kind == config::StoreKind::kLog;
     if (limits.log) {
-        // The table holds two packs, which take at most an eighth of max_memory.
+        // A log store archives its older keys, so its table holds only two packs' worth (archiver.h). That is
+        // at most an eighth of max_memory.
         limits.table.keys_expected /= 4;
         limits.round_bytes = std::min<std::size_t>(limits.round_bytes, Archiver::file_bytes_max(settings));
     } else {
@@ -256,7 +259,7 @@ bool LocalEngine::reads_archive(const Command& command) const {
 
 void LocalEngine::rewrite_if_due(Instant now) {
     rounds_->set_wall(now, env_.wall());
-    // Rotate a segment that is too old first, so that it does not get this round's records.
+    // If the current segment is too old, rotate it now, so that this round's records go into a new segment.
     if (log_ && !log_->failed() && log_->next_due().value_or(Instant::max()) <= now) maintain();
     if (!log_ || log_->failed()) return;
 
@@ -292,9 +295,10 @@ void LocalEngine::sweep(Instant now) {
         sweep_ = Sweep{.record = dead, .at = now + segment_age_max(now) + kSweepDelay};
 }
 
-// Returns true when most of the log is garbage and a few long-lived keys pin its front (log cleaning as in
-// Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992). Live keys
-// take more memory than disk, so one pass brings the log below the bound.
+// Returns true if the oldest keys should be moved to the end of the log, typically because most of the log is
+// garbage and a few long-lived keys keep its first segments from being deleted. A live key takes less space
+// in the log than in the table, so moving each key once brings the log below the bound. This is log cleaning
+// as in Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992.
 bool LocalEngine::log_wants_moves() const {
     if (!log_ || !log_->problem().empty()) return false;
     const std::uint64_t log_bytes_max = 4 * segment_bytes_ + 2 * rounds_->table().stored_bytes();
@@ -390,8 +394,8 @@ Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
     if (!archived) return archived.error();
     KeyPage page{.keys = {}, .cursor = archived->cursor};
     for (const ArchivedKey& key : archived->keys) {
-        // A correction may have replaced a rejection. A key may be listed twice, but only in its current
-        // state.
+        // An archived rejection may since have been replaced by a corrected request with the same key, so
+        // look up the key's current state. The key may then be listed twice, but never in an outdated state.
         Result<KeyView> view = key.state.rejected ? inspect(key.id) : view_of(key, now);
         if (!view && is_damage(view.error())) continue;
         if (!view) return view.error();
@@ -516,8 +520,8 @@ StoreStatus LocalEngine::status() const {
     const Archive::Totals& archived = archive_->totals();
     const Usage disk = archiver_->disk_usage(rounds_->demand());
     status.done += archived.keys;
-    // The archive's index cannot use the memory that is reserved for the table, so that memory must count as
-    // used for alerts.
+    // Count all memory that is reserved for the table as used. The archive's index cannot grow into that
+    // reserve, so an alert would otherwise see room that the index does not have.
     if (archived.keys != 0) status.memory_bytes = std::max(status.memory_bytes, archiver_->table_reserve());
     status.memory_bytes += archive_->memory_bytes();
     status.disk_bytes = log_->disk_bytes() + archived.bytes() + archived.garbage_bytes;

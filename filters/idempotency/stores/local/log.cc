@@ -67,7 +67,8 @@ void LocalLog::adopt(std::unique_ptr<wal::Wal> wal) {
     }
 }
 
-// The alert is based on the files in the directory, so that a restart does not hide a loss.
+// Describes the damaged and missing files, for the alert. The directory is listed each time, so that damage
+// found before a restart is still reported.
 std::vector<std::string> LocalLog::damage() const {
     std::vector<std::string> names;
     static_cast<void>(files_.list(options_.directory, names));

@@ -77,7 +77,9 @@ Result<void> Manifest::release(wal::Index record) {
     content_.first_record = record.value;
     if (save()) return {};
 
-    // If there was no disk space to write a loss report, renaming the manifest keeps the alert raised.
+    // The manifest cannot be saved, so remove the old one, which would report the released segments as
+    // missing. If a loss report is still unsaved, rename the manifest to a damaged file instead, which keeps
+    // the alert raised.
     const std::string file = path(kManifestName);
     const wal::IoError removal = unsaved_loss_.empty()
                                      ? files_.remove(file)

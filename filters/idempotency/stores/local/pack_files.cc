@@ -17,8 +17,8 @@ using OpenMode = wal::FileSystem::OpenMode;
 
 constexpr std::size_t kPackIdDigits = 16;
 
-// Responses are written and synced in chunks of this size, because the log's next sync has to wait for the
-// current chunk.
+// Responses are written and synced in chunks of this size. The log's next sync has to wait for the current
+// chunk, so larger chunks would delay requests.
 constexpr std::size_t kPackWriteBytes = std::size_t{512} << 10;
 
 Error damage_at(const std::string& path, std::uint64_t offset) {

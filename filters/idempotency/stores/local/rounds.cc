@@ -114,12 +114,13 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     }
 
     ClaimRequestEffects effects = table_.claim(claim_request, command.policy);
-    // With content-based deduplication, a new request stops the replays of its sender's other keys. This
-    // happens when it first arrives, and again when it claims its key after a wait.
+    // With content-based deduplication, a new request stops the replays of its sender's other keys. Do this
+    // when the request first arrives, and again if it claims its key after waiting.
     if (claim_request.request.end_user && (!parked_since || effects.persist))
         invalidate(*claim_request.request.end_user, claim_request.request.key);
 
-    // StoreFull means that memory is full only if the archiver was not the one to reject the claim.
+    // StoreFull has two causes: the table is out of memory, or the archiver has told it to refuse new keys.
+    // Only the first sets memory_full_.
     if (std::holds_alternative<StoreFull>(effects.result))
         memory_full_ = table_.accepts(claim_request.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
@@ -302,8 +303,8 @@ void LocalRounds::take_replies(std::vector<Reply>& out) {
 }
 
 void LocalRounds::remember_unwritten(const KeyGeneration& id) {
-    // Once the list is full, further records are never written, so their keys may have an unknown outcome
-    // after a restart.
+    // Once the list is full, further failed records are not retried, so their keys may have an unknown
+    // outcome after a restart.
     if (unwritten_.size() >= kUnwrittenMax) return;
     unwritten_.push_back(id);
     if (!rewrite_at_ || *rewrite_at_ <= now_) rewrite_at_ = now_ + kRewriteAfter;

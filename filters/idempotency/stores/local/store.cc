@@ -159,8 +159,9 @@ Instant LocalStore::stalls_at(Instant now) const {
     const Instant halfway = std::min(std::max(oldest_work, loaded_at_.load()), now) + half;
     if (now < halfway) return halfway;
 
-    // The whole process may have been frozen while the disk is healthy. The second half of the wait therefore
-    // begins only when some thread observes that the first half has passed.
+    // Half of operation_timeout has passed, but the whole process may have been frozen while the disk is
+    // healthy. To give the store's thread time to catch up, count the second half only from when some thread
+    // first gets here.
     if (suspected_at_.load() < halfway) suspected_at_ = now;
     return suspected_at_.load() + half;
 }
@@ -237,8 +238,8 @@ void LocalStore::run_rounds(std::span<Command> commands, std::vector<AdminTask> 
         for (const AdminTask& task : std::exchange(tasks, {}))
             task();
 
-        // Reset the time before replying, so that a client cannot see the store as stalled by the command
-        // that just finished.
+        // Reset busy_since_ before replying. Otherwise, a client that gets its reply after a slow round could
+        // still see the store as stalled.
         if (commands.empty()) busy_since_ = uv::read_clock();
         dispatch_replies();
         engine_->maintain();
@@ -263,8 +264,9 @@ void LocalStore::serve_old_retries(Duration time) {
         if (now - arrived < settings_.operation_timeout) {
             engine_->round({&command, 1}, replies_);
         } else {
-            // Report a conflict, as after a failed read, because StoreFailed could let on_store_error execute
-            // the request again.
+            // The claim has waited too long for its read of the archive, which probably has its key. Report a
+            // conflict, so that the client retries. With StoreFailed, on_store_error could let the request
+            // execute again.
             replies_.push_back({.ticket = command.ticket, .what = Conflict{ConflictReason::kInFlight}});
         }
         old_retries_.pop_front();

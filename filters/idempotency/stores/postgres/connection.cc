@@ -20,18 +20,24 @@ constexpr Duration kReconnectFirst = 20ms;
 constexpr Duration kReconnectMax = 2s;
 constexpr Duration kBrokenBatchMin = 2s;
 
-// SET TRANSACTION outside BEGIN would write a warning to the server's log, and BEGIN would need a ROLLBACK
-// after each error. This setting has the same effect, and also ends with the transaction.
+// Sets the isolation level of the batch's transaction. SET TRANSACTION outside BEGIN would write a warning to
+// the server's log, and BEGIN would need a ROLLBACK after each error. This setting has the same effect, and
+// also ends with the transaction.
 constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
 
-// Reads the schema's version, whether the server is read-only, and whether a pooler has invented the process
-// id of the login. Without a pooler, all settings but synchronous_commit last for the session:
-//   * Without statement_timeout, each connection that we abandon behind a table lock would keep its process.
-//   * Every level of synchronous_commit but "off" flushes, so the database's choice among those levels stays.
-//   * If our machine vanishes halfway through a batch, only TCP's timers free the locks of the batch's keys.
-//     By default those timers take two hours.
-//   * Without a generic plan, the server would plan the first five calls of each function in each batch.
-//   * A role may hide warnings, but on_notice() needs them.
+// Sets up a stateless batch (connection.h). Returns the schema's version, whether the server is read-only,
+// and whether a pooler such as PgBouncer is in use. A pooler gives itself away by reporting a made-up process
+// ID at login. Behind a pooler, the settings last only for the transaction. Otherwise, all but
+// synchronous_commit last for the session. The settings have these purposes:
+//   * statement_timeout: without it, each connection that Outrider abandons while waiting for a table lock
+//     would leave its server process behind.
+//   * synchronous_commit: a batch that needs a flush keeps the database's own level, unless that is "off".
+//     Every other level flushes.
+//   * tcp_*: if the sidecar's machine vanishes halfway through a batch, only TCP's timers free the locks on
+//     the batch's keys. By default, those timers take two hours.
+//   * plan_cache_mode: without a generic plan, the server would plan the first five calls of each function in
+//     each batch.
+//   * client_min_messages: a role may hide warnings, but on_notice() needs them.
 constexpr const char* kSetUpSql =
     "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', pooled, "
     "set_config('statement_timeout', $1, pooled), "
@@ -48,16 +54,17 @@ constexpr const char* kSetUpSql =
 // different version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
 
-// The entire preamble of a prepared batch. If it fails, the batch runs again as a stateless one, which finds
-// out why.
+// The entire preamble of a prepared batch. It divides by zero if the schema's version is wrong or the server
+// is read-only. The batch then runs again as a stateless one, whose preamble tells these causes apart.
 constexpr const char* kShortPreambleSql =
     "SELECT 1 / (outrider.version() = $1 AND current_setting('transaction_read_only') = 'off')::integer, "
     "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
     "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true)";
 
-// Detects a commit that hangs waiting for a synchronous standby. Such a commit ignores statement_timeout and
-// client disconnects. If each new connection left such a process behind, the server would soon have no
-// connections left for the service.
+// Tests a new connection by looking for an earlier commit that hangs waiting for a synchronous standby. Such
+// a commit ignores statement_timeout and client disconnects. If Outrider kept reconnecting and committing,
+// each attempt would leave another hung process, and the server would soon have no connections left for the
+// service.
 constexpr const char* kHungCommitSql =
     "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND datname = current_database() "
     "AND usename = session_user AND xact_start < now() - outrider.duration($1) LIMIT 1";
@@ -144,8 +151,8 @@ void Connection::on_connect_result(Result<Handle> connected) {
         {{.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr}});
 }
 
-// The warning is recognized by its source function, because it has no SQLSTATE of its own, and its text may
-// be translated.
+// Detects the server's warning that a commit has stopped waiting for a synchronous standby. The warning is
+// recognized by its source function, because it has no SQLSTATE of its own, and its text may be translated.
 void Connection::on_notice(void* connection, const PGresult* notice) {
     const char* const source = PQresultErrorField(notice, PG_DIAG_SOURCE_FUNCTION);
     if (source != nullptr && std::string_view(source) == "SyncRepWaitForLSN")
@@ -221,9 +228,9 @@ void Connection::send_batch(std::vector<Call> calls) {
     batch.prepared = prepared_.has_value();
     const bool sent = batch.prepared ? send_prepared(flush) : send_stateless(flush);
 
-    // The flush request makes the server write to the socket before it commits. If Outrider has reset the
-    // connection by then, the server rolls back. A frozen server process therefore cannot commit a claim that
-    // Outrider has since released.
+    // PQsendFlushRequest() makes the server write to the socket before it commits. If Outrider has reset the
+    // connection by then, that write fails and the server rolls back. A server process that was frozen
+    // therefore cannot wake up and commit a claim that Outrider has since released.
     if (!sent || PQsendFlushRequest(connection) != 1 || PQpipelineSync(connection) != 1) {
         on_socket_error();
         return;
@@ -300,8 +307,8 @@ void Connection::take_results() {
             finish_batch();
             return;
         }
-        // Only the results of queries are kept, so an error from a command or a preparation gets the index of
-        // the next query.
+        // Drop the results of successful commands and preparations, so that each query has a fixed index. If
+        // one of those steps fails, its error takes the index of the next query.
         if (PQresultStatus(result.raw()) != PGRES_COMMAND_OK) batch_->results.push_back(std::move(result));
     }
 }
@@ -357,8 +364,9 @@ void Connection::finish_batch() {
     }
 }
 
-// An error also rolls back the statements before it. If the commit itself failed, its error is an extra
-// result.
+// Handles a batch whose transaction was rolled back. `failed` is the index of the first error, which has also
+// undone the statements before it. If the commit itself failed, that error follows the results of all
+// statements.
 void Connection::roll_back(Batch batch, std::size_t failed) {
     prepared_.reset();
     const auto run_again = [&] {

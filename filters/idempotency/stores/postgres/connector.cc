@@ -32,8 +32,9 @@ Result<Handle> connect_blocking(const std::string& parameters, const std::string
     Handle connection(PQconnectStartParams(keywords, values, /*expand_dbname=*/1));
     if (connection == nullptr) return Error{"out of memory"};
 
-    // Only libpq's blocking calls apply connect_timeout and go on to the next host. Of those, only PQreset()
-    // takes a connection with a notice receiver. Without a receiver, a warning at login goes to stderr.
+    // Connect with PQreset(). A blocking call is needed, because only those apply connect_timeout and go on
+    // to the next host. PQreset() is the only such call that lets a notice receiver be installed first.
+    // Without a receiver, libpq would print any warning at login to stderr.
     PQsetNoticeReceiver(connection.get(), [](void*, const PGresult*) {}, nullptr);
     if (PQstatus(connection.get()) != CONNECTION_BAD) PQreset(connection.get());
 

@@ -62,8 +62,9 @@ enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kData
 constexpr const char* kClaimSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
-// The template of an exclusive key travels in a setting, so that this statement also works with the schema of
-// 0.9. The setting lasts for the whole batch, so each claim on an exactly-once route must overwrite it.
+// Claims a key on an exactly-once route. $13 is KeyedRequest::exclusive_template (rules/key.h). It is passed
+// in a setting instead of an argument, so that this statement also works with the schema of version 0.9. The
+// setting lasts for the whole batch, so each such claim must overwrite it, even with an empty value.
 constexpr const char* kClaimExactlyOnceSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, "
@@ -76,10 +77,12 @@ constexpr const char* kClaimContentSql =
 constexpr const char* kSettleSql =
     "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
-// On an exactly-once route, only the result shows whether a report needs a flush. If it does, the WHERE
-// clause turns on flushing for the whole batch, at the level that Flush::kYes would use. A NULL restores the
-// database's own setting. This is the only statement that cannot list its columns, because the schema of
-// version 0.5 returns only the first one.
+// On an exactly-once route, only the result of settle() shows whether the report needs a flush. Unless that
+// result is 'flushed', the WHERE clause turns on flushing for the whole batch, at the level that Flush::kYes
+// would use. The inner set_config() with NULL restores and returns the database's own level.
+//
+// This is the only statement that cannot list its columns, because the schema of version 0.5 returns only the
+// first one.
 constexpr const char* kSettleExactlyOnceSql =
     "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
     "$15) "
@@ -141,9 +144,9 @@ KeyView view_of(const Row& row) {
 
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
-    // With kExactlyOnce, a claim needs no flush. If a crash loses the claim, the service's call of
-    // outrider.mark() fails, and so does its transaction. If that transaction commits, it flushes the claim
-    // too.
+    // With kExactlyOnce, a claim needs no flush. If a server crash loses the claim, the service's call of
+    // outrider.mark() fails, so its transaction cannot commit. If that transaction does commit, its own flush
+    // also makes the claim durable.
     const bool exactly_once = claim.policy.on_lost_owner == OnLostOwner::kExactlyOnce;
     Statement statement = exactly_once
                               ? Statement(kClaimExactlyOnceSql, Flush::kNo)
@@ -255,8 +258,8 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
     return std::nullopt;
 }
 
-// This needs no flush. A server crash also disconnects the sidecars, which then stop replaying any user's
-// older keys (shared/client.h).
+// This needs no flush. A server crash that loses this write also disconnects the sidecars. With content-based
+// deduplication, they then replay no key from before the disconnection (shared/client.h).
 Statement call_invalidate(const Digest& end_user) {
     return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(end_user.hex()).about(end_user.hex());
 }
@@ -323,8 +326,9 @@ Result<Resolved> read_resolve(const Rows& rows) {
     return Error{"an open transaction is changing this key; check the key again"};
 }
 
-// The schemas since 0.5 have the same version. Applying an earlier one again replaces claim() but drops
-// nothing, so only the source of claim() identifies the current schema.
+// All schemas since Outrider 0.5 have the same version number, so that number cannot reveal an outdated
+// schema. Neither can a missing function, because applying an older schema over a newer one drops nothing. It
+// does replace claim(), so this query inspects the source of claim().
 Statement call_survey() {
     return Statement(
         "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "

@@ -27,8 +27,8 @@ namespace {
 // An expired key counts as absent even before its row is deleted, so deleting only frees disk space.
 constexpr Duration kDeleteInterval = std::chrono::seconds(5);
 constexpr std::uint32_t kDeleteRowsMax = 200;
-// A problem is reported only after this many failed deletions in a row, which is more than a server restart
-// or a brief lock causes.
+// A problem is reported only after this many failed deletions in a row, so that a server restart or a brief
+// lock does not trigger it.
 constexpr std::uint64_t kDeleteFailuresToReport = 3;
 
 // Runs one worker's commands (shared/backend.h) in the pool. Waiting duplicates poll instead of being
@@ -190,7 +190,7 @@ class PostgresStore final : public Store, private Batcher::Listener {
         ask(call_resolve(key, resolution), read_resolve, std::move(done));
     }
     void status(std::function<void(StoreStatus)> done) override {
-        // This callback may run after the store is destroyed.
+        // Compute the status now, because the posted callback may run after the store is destroyed.
         if (const std::optional<Problem> refusal = batcher_.refusal()) {
             main_.post([done, found = describe(Error{refusal->sentence})] { done(found); });
             return;

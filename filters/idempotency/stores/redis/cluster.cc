@@ -53,7 +53,7 @@ bool has_hash_tag(std::string_view name) {
 std::string with_hash_tag(std::string_view prefix) {
     const std::string plain(prefix);
     if (has_hash_tag(plain)) return plain;
-    // The tag goes last if possible, so that an ACL for the prefix still matches.
+    // Put the tag last if possible, so that an ACL rule for names that begin with the prefix still matches.
     const std::string tag = "{keys}:";
     return has_hash_tag(plain + tag) ? plain + tag : tag + plain;
 }

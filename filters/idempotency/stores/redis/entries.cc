@@ -115,7 +115,8 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
 
 // ---- Names ------------------------------------------------------------------------------------------------
 
-// Only the bytes that a label keeps are hashed, so that a stored label still yields its tag.
+// Hash only the first kPartMax bytes. A stored key keeps no more of the client's key than that
+// (rules/label.h), and the tag must be computable from the stored key too.
 std::size_t redis_tag(std::string_view client_key) {
     Sha256 hash;
     hash.add(client_key.substr(0, PackedLabel::kPartMax));

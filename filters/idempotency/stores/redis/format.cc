@@ -9,8 +9,8 @@ namespace {
 namespace redis_format {
 
 constexpr std::string_view kCurrent = "3";
-// The first tags hash to slots across the whole range, so their copies of the marker end up on different
-// masters.
+// In a cluster, the format is copied under this many hash tags (format.h). The first tags hash to slots
+// across the whole range, so the copies end up on different masters.
 constexpr std::size_t kMarkerCopies = 16;
 constexpr std::size_t kIdDigits = 16;
 

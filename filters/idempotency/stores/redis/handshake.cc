@@ -17,8 +17,9 @@ RedisHandshake::RedisHandshake(const config::StoreSettings& settings, config::Ho
     for (std::size_t i = 0; i < kRedisScripts; ++i)
         add(Step::kRequired, redis_command({"SCRIPT", "LOAD", script_text(static_cast<RedisScript>(i))}));
 
-    // The probe detects a Redis Cluster: without a hash tag, two names that differ in one bit of their last
-    // character never have the same slot.
+    // The probe detects a Redis Cluster, which rejects a script whose keys are in different slots. Unless the
+    // prefix has a hash tag, these two keys always are, because their names differ in one bit of the last
+    // character.
     add(Step::kProbe, redis_command({"EVAL", "return 'probed'", "2", settings.prefix + "absent0",
                                      settings.prefix + "absent1"}));
 }
@@ -34,8 +35,8 @@ std::optional<RedisFailure> RedisHandshake::on_reply(const redisReply& reply) {
     std::optional<RedisFailure> error = error_of(reply);
     switch (step) {
         case Step::kAuth:
-            // The error's text is dropped, because "unknown command 'AUTH', with args beginning with: ..."
-            // quotes the password.
+            // Drop the error's text, because it may quote the password, as in "unknown command 'AUTH', with
+            // args beginning with: ...".
             if (error && (error->kind == RedisError::kOther || error->kind == RedisError::kNotPermitted))
                 return RedisFailure{RedisError::kCredentials, {}};
             return error;
@@ -61,8 +62,8 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     const RedisError kind = error ? error->kind : RedisError::kNone;
     cluster_ =
         kind == RedisError::kCrossSlot || kind == RedisError::kMoving || kind == RedisError::kClusterDown;
-    // A missing permission is tolerated, because a user with EVALSHA but not EVAL works until Redis forgets
-    // the scripts.
+    // Tolerate a missing permission for EVAL. A user who may run only EVALSHA can use the store until Redis
+    // drops its cached scripts.
     if (error && !cluster_ && kind != RedisError::kNotPermitted) return error;
     if (!error && text_of(reply) != "probed")
         return RedisFailure{RedisError::kUnreachable, "the server does not appear to be Redis"};

@@ -136,8 +136,8 @@ void RedisLink::become_ready() {
     connection_id_ = random_.next();
     loop_.cancel(connect_deadline_);
 
-    // In a cluster this server may be a replica, whose settings do not matter.
-    // The store's status checks the masters.
+    // In a cluster, this server may be a replica, whose settings do not matter. The store's status() checks
+    // the masters for risks instead.
     if (!handshake_->cluster()) error_log_.on_risks(redis_risks(handshake_->info(), settings_));
     error_log_.on_recovered(where_);
     replicas_missing_ = false;
@@ -165,8 +165,8 @@ void RedisLink::log_in_again() {
 }
 
 void RedisLink::disconnect() {
-    // Only a connection that has stayed up resets the backoff. A server that rejects all writes passes the
-    // handshake, but its connections end immediately.
+    // Reset the backoff only if the connection has stayed up for a while. A successful handshake is not
+    // enough: a server that rejects all writes passes it, and the link would then reconnect in a tight loop.
     if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
     lost_connection_ = ready();
     state_ = State::kBackoff;
@@ -234,8 +234,9 @@ bool RedisLink::submit(const RedisRequest& request, Done done) {
 void RedisLink::send(PendingCall pending, std::string_view command) {
     connection_->command(command);
     calls_.push_back(std::move(pending));
-    // A running timer is left alone, because each call expires based on its own `sent_at`. As a result, a
-    // call behind an overdue one may wait until kBrokenAfterMin if its timeout is less than half of that.
+    // Leave a running timer alone. When it fires, each call is checked against its own `sent_at`. One
+    // inaccuracy remains: if the earlier calls are all overdue, the timer is set for broken_after(). With an
+    // operation_timeout below half of kBrokenAfterMin, this call may then time out late.
     if (!call_deadline_.scheduled() && !read_delay_.scheduled()) arm_call_deadline();
 }
 
@@ -287,7 +288,8 @@ void RedisLink::wait_for_replicas() {
     if (!unconfirmed_.empty()) send_wait(settings_.operation_timeout / 2);
 }
 
-// The WAIT is brief, because it delays the replays that are queued behind it.
+// Checks whether the missing replicas are back. The WAIT is brief, because it blocks the commands behind it
+// on this connection, including those that only fetch a stored response.
 void RedisLink::probe_replicas() {
     if (!replicas_missing_ || state_ != State::kReady) return;
     send_wait(1ms);
@@ -319,8 +321,8 @@ void RedisLink::on_wait_reply(const redisReply& reply) {
     }
 
     replicas_missing_ = false;
-    // The recovery is logged unconditionally, because the worker that reported the missing replicas may be
-    // idle now.
+    // Report the recovery even if this link never reported a problem. Another worker may have reported the
+    // missing replicas, and may now be too idle to notice that they are back.
     error_log_.on_recovered(where_);
     for (const PendingCall& pending : std::exchange(unconfirmed_, {}))
         finish(pending, pending.reply.get());

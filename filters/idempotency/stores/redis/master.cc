@@ -83,8 +83,8 @@ tls::Options RedisMaster::tls_for(const config::StoreSettings& settings,
     const auto is_ip = [](const config::HostPort& address) {
         return uv::SocketAddress::parse(address.host, address.port).ok();
     };
-    // A managed Redis Cluster has a certificate for the single name in the url, but redirects to IP
-    // addresses.
+    // If the url has a single host name and this server is an IP address, verify that name. A managed Redis
+    // Cluster has a certificate only for the name, but redirects to IP addresses.
     const bool one_name = seeds_.size() == 1 && !is_ip(seeds_.front()) && is_ip(server);
     const std::string& host = one_name ? seeds_.front().host : server.host;
 

@@ -144,7 +144,8 @@ void RedisRouter::find_shards() {
     }
 
     if (std::ranges::is_permutation(masters_, before)) return;
-    // The entry link only stands in for masters that are not known yet.
+    // Replacing the entry link (router.h) is not the loss of a master, because that link only stood in for
+    // masters that were not known yet.
     const auto was_replaced = [&](const RedisLink* link) {
         return link != entry_.get() && !contains(masters_, link);
     };
@@ -163,15 +164,17 @@ void RedisRouter::maintain() {
                !contains(masters_, node.link.get()) && !contains(owners_, node.link.get());
     });
 
-    // The entry link may have reached a node that is cut off from the majority.
+    // After CLUSTERDOWN, make the entry link reconnect, because its node may be cut off from the cluster's
+    // majority.
     if (cluster_down_ && entry_->ready()) entry_->fail(RedisError::kClusterDown, "CLUSTERDOWN");
     cluster_down_ = false;
 
     if (refreshing_) return;
     const auto refreshed = [this] { refreshing_ = false; };
 
-    // Refresh while any link reconnects, because it may reach an unrelated server. The refreshed tables then
-    // show that the cluster's own nodes still respond.
+    // Keep refreshing the table while any link reconnects. That link may reach an unrelated server, which is
+    // accepted as a rebuilt cluster if no known node responds for a while (RedisMembership). Each refreshed
+    // table shows that the known nodes still respond.
     const bool reconnects =
         !entry_->ready() || std::ranges::any_of(nodes_, [](const Node& node) { return !node.link->ready(); });
     if (table_is_stale_ || reconnects) {
@@ -205,8 +208,8 @@ void RedisRouter::refresh_through(RedisLink& link, const std::function<void()>& 
     if (owners_.empty() || !link.submit({.command = redis_command({"CLUSTER", "SLOTS"})}, on_table)) done();
 }
 
-// Sends the slots of dead masters through the entry link. Without a slot table, only a redirect can name a
-// master's successor.
+// Routes the slots of dead masters through the entry link, which will be redirected. Without a slot table, a
+// redirect is the only way to find a master's successor.
 void RedisRouter::forget_dead_owners() {
     const auto is_dead = [](const RedisLink* owner) {
         return owner->connect_result_known() && !owner->ready();
@@ -267,8 +270,8 @@ void RedisRouter::on_reply(const RoutedRequestRef& routed, RedisLink& link, bool
 
     if (kind == RedisError::kClusterDown) cluster_down_ = true;
     link.on_error(kind, error->error);
-    // Redis can raise these two errors at any point in a script, so the script may have written something. It
-    // raises all others before the first write.
+    // Redis can raise kOther and kNotPermitted at any point in a script, so the script may have written
+    // something. It raises all other errors before the first write.
     const bool in_doubt = kind == RedisError::kOther || kind == RedisError::kNotPermitted;
     routed->done(no_answer_from(link, {.in_doubt = in_doubt, .full = kind == RedisError::kMemoryFull}));
 }
@@ -288,7 +291,8 @@ void RedisRouter::follow_redirect(const RoutedRequestRef& routed,
 
     RedisLink& next = *link_to(redirect->server);
     if (!redirect->asking) {
-        // A new master may be a promoted replica, and it replies before find_shards() notices the failover.
+        // Report the failover now. The new master may be a promoted replica that has lost writes, and its
+        // first reply would arrive before find_shards() notices the change.
         if (owners_[slot] != entry_.get() && !contains(masters_, &next)) listener_.on_master_lost();
         owners_[slot] = &next;
         table_is_stale_ = true;

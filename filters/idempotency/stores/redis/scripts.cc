@@ -40,9 +40,9 @@ return 1
 )lua";
 
 // Claims a key for content-based deduplication if its entry still begins with `expected`, which is empty for
-// an absent key. The writes and the replies are those of kClaim, but the entry `person` gets the claim's
-// `token`. That entry is not compared. So concurrent writes of one person never force each other's
-// transactions to start again.
+// an absent key. The writes and the replies are those of kClaim, except that `token` is written to the user's
+// entry, `person`, instead of an `operation` entry. The user's entry is not compared, so concurrent writes by
+// one user never force each other's transactions to start again.
 constexpr std::string_view kClaimContent = R"lua(
 local open, key, person = KEYS[1], KEYS[2], KEYS[3]
 local record, token, life, expected, last_compared = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
@@ -72,9 +72,9 @@ return found
 // A life is a number of milliseconds; the script then writes the value with that new expiry. `becomes` is
 // "claimed" or "open" if the key belongs in the set `open` afterwards, and else "closed".
 //
-// A full Redis refuses a script only at its first write, and only if that command can use more memory. So a
-// claim begins with SADD, and is refused. Every other swap begins with SREM, so even a full Redis records a
-// request's outcome.
+// The order of the writes matters. A full Redis refuses a script only at its first write, and only if that
+// command can use more memory. A claim begins with SADD, so a full Redis refuses it. Every other swap begins
+// with SREM, so even a full Redis records a request's outcome.
 constexpr std::string_view kSwap = R"lua(
 local open, key, becomes, last_compared = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
 for i = 2, #KEYS do
@@ -105,10 +105,11 @@ return {record, redis.call('PTTL', key)}
 )lua";
 
 // Returns a list with the identity in the store's `marker` (redis/format.h), or "other" if the store has
-// another format. Writes `format` and `identity` where they are missing. A server that refuses writes must
-// still replay, so its identity may stay empty.
+// another format. Writes `format` and `identity` where they are missing. A failure to write the identity is
+// ignored, because a server that refuses writes must still serve replays. The identity is then empty.
 //
-// A full Redis lets a script go on writing after a first write that needs no memory, such as DEL.
+// The DEL looks redundant, but it lets the script run on a full Redis, which allows further writes after a
+// first write that needs no memory.
 constexpr std::string_view kMarker = R"lua(
 local marker, former = KEYS[1], KEYS[2]
 local format, identity = ARGV[1], ARGV[2]

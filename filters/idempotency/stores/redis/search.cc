@@ -14,12 +14,14 @@ namespace redis_search {
 
 constexpr std::size_t kSetsPerStep = 128;
 constexpr std::size_t kKeysPerStep = 2000;
-// With either COUNT, a step takes Redis a few milliseconds. The second is larger because few names match a
-// specific idempotency key, and only those entries are read.
+// These are the COUNT arguments of SCAN. With either value, a step takes Redis a few milliseconds. A search
+// for one idempotency key can use the larger value, because few names match, and only the matching entries
+// are read.
 constexpr std::string_view kScanCount = "200";
 constexpr std::string_view kScanCountForKey = "5000";
 
-// A caller waits for at most this many steps of a count.
+// A caller waits for at most this many steps of counting the keys with an unknown outcome. It then gets the
+// previous count.
 constexpr unsigned kAwaitedCountSteps = 40;
 // A count that took more commands than this is cached in Redis.
 constexpr std::uint64_t kUnsharedCommandsMax = 200;
@@ -63,8 +65,8 @@ struct Scanned {
     std::uint64_t connection = 0;
 };
 
-// Returns the keys in the pages of consecutive parts, and advances `cursor` past them. Stops after the first
-// part that has further pages.
+// Returns the keys in `pages`, which has one page for each of several consecutive parts (the sets or masters
+// that a listing scans), and advances `cursor` past them. Stops after the first part that has further pages.
 Result<std::vector<RedisKey>> take_pages(const RedisNames& names, const std::vector<Scanned>& pages,
                                          RedisCursor& cursor) {
     std::vector<RedisKey> keys;
@@ -174,8 +176,8 @@ void RedisSearch::begin_listing(const KeyQuery& query, const Listed& done) {
         return;
     }
 
-    // This script's only purpose is to follow redirects, and to wait until a moving slot is
-    // on one master again.
+    // The script's result is not needed. Running it makes the router follow any redirects, and wait until a
+    // migrating slot is on one master again.
     last_tag_ = redis_tag(*query.key);
     router_.ask(peek_request(router_.names(), {.tag = last_tag_, .id = {}}),
                 [this, query, done](const RedisAnswer& answer) {

@@ -7,12 +7,13 @@
 namespace outrider::idempotency {
 namespace {
 
-// A swap fails only if another one has succeeded, so a few rounds are enough.
+// Bounds the replies in one transaction. A compare-and-swap fails only if a concurrent one has succeeded, so
+// a few retries are enough.
 constexpr unsigned kTransactionRepliesMax = 32;
 constexpr Generation kFirstExecution{1};
 
-// The entry that marks a claim as void has one of these values. The second means that an operator has
-// discarded the claim's response.
+// A claim is "void" if it was removed on purpose, and not lost by Redis. The entry that records this has one
+// of these values. kVoidDiscarded means that an operator has discarded the claim's response.
 constexpr std::string_view kVoidRemoved = "removed";
 constexpr std::string_view kVoidDiscarded = "discarded";
 
@@ -22,7 +23,7 @@ std::string redis_life_until(Instant expiry) {
     return std::to_string(std::max<std::int64_t>(life.count(), 1));
 }
 
-// Translates a result other than Forward. The client decides whether a duplicate waits.
+// Translates a result other than Forward. SharedClient decides whether a duplicate waits.
 ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const KeyState& key) {
     if (const auto* replay = std::get_if<Replay>(&result)) return *replay;
     if (std::holds_alternative<Mismatch>(result)) return Mismatch{};
@@ -71,8 +72,8 @@ RedisRequest RedisTransaction::begin() {
         return request;
     }
 
-    // Until the first renewal, which comes after a third of the lease, the stored record is known and does
-    // not have to be read.
+    // Until the first renewal, which comes after a third of the lease, Redis still has the record that the
+    // claim wrote. A report can then skip the read, and compare against that record.
     const bool before_first_renewal = age_ < (key_.lease_end - key_.claimed) / 3;
     if (!std::holds_alternative<Report>(input_.intent) || !before_first_renewal) return read();
 
@@ -94,8 +95,8 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
     if (!take_entries(reply)) return Error{std::string(kRedisNotUnderstood)};
     age_ = input_.age + elapsed;
 
-    // A script can read only the entries that it declares, so another read is needed if a different key turns
-    // out to hold the operation.
+    // The operation's entry may name another key, which holds the operation (rules/rules.h). That key was not
+    // read, because a script can access only the entries that it declares. Read again to include it.
     const KeyPhase phase = phase_at(key_, kRedisNow);
     const bool may_take_operation =
         phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown || key_.rejected;
@@ -198,11 +199,13 @@ RedisTransaction::Step RedisTransaction::claim() {
     const ClaimRequest claim_request{
         .request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
     if (end_user()) {
-        // The `person` entry names the claim of that user's latest write.
+        // The user's entry holds the token of that user's latest claim. A different token, or none, means
+        // that the user has sent another write since this key was claimed.
         key_.invalidated = entries_[kOperation].found != std::to_string(key_.owner.token.value);
         if (key_is_absent() || is_stale(key_, claim_request, policy)) return claim_content();
-        // The user has sent A, then B, and now A again while the first A is in flight. This request waits,
-        // but it also overtakes B, so that B is no longer replayed.
+        // The user has sent A, then B, and now A again while the first A is in flight. This request waits for
+        // the first A. It is also a newer write than B, so delete the user's entry, which stops the replays
+        // of B.
         if (key_.invalidated && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
             entries_[kOperation].action = "delete";
             return swap(ClaimReply(InFlight{.lease_left = key_.lease_end - kRedisNow, .key = request.key}));
@@ -214,7 +217,8 @@ RedisTransaction::Step RedisTransaction::claim() {
         return reply_to_duplicate(result_for_held_operation(*holder_id_, holder_, claim_request, policy),
                                   *holder_id_, holder_);
 
-    // A correction starts at the first generation, because claimed_key() takes any other for a re-execution.
+    // Start a new key, or a corrected request that replaces a rejection, at the first generation.
+    // claimed_key() would mistake any later generation for a re-execution.
     if (key_is_absent() || (forwards && key_.rejected)) key_ = KeyState{};
     const ClaimRequestStep step =
         idempotency::claim(key_, claim_request, policy, Generation{key_.owner.generation.value + 1});
@@ -232,16 +236,18 @@ RedisTransaction::Step RedisTransaction::renew() {
 }
 
 RedisTransaction::Step RedisTransaction::complete(const Completion& completion) {
-    // A rejection that is sent again may have been stored and corrected meanwhile.
+    // This report may be a resend. Its first copy may already have stored the rejection, and a later request
+    // with the same key may have replaced it with a newer one. Do not restore the older claim over that.
     const bool outdated =
         input_.again && completion.rejected && key_.rejected && key_.claimed > kRedisNow - age_;
-    // A response proves an execution, so it also restores a claim that was removed.
+    // A response proves that the request was executed, so restore its claim even if the claim was removed on
+    // purpose, unless an operator has discarded the response.
     if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::ttl_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again || key_is_absent() || key_.owner != owner()) return SettleReply(settled);
-    // An earlier command has stored the response. It is written again, because WAIT covers only the writes of
-    // its own connection.
+    // An earlier copy of this report has already stored the response, but the replicas may not have it yet.
+    // Write it again, because WAIT covers only the writes of its own connection.
     return write_key(SettleReply(key_.response ? Settled::kRecorded : Settled::kRecordedWithoutResponse));
 }
 
@@ -309,7 +315,8 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 void RedisTransaction::restore(Instant KeyState::* limit) {
-    // If Redis loses the claim of a correction, the rejection that this claim has replaced comes back.
+    // Another owner's rejection also leaves the key free for this claim. If this claim had replaced that
+    // rejection, Redis brings the rejection back when it loses the claim.
     const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner());
     if (!is_free || end_user()) return;
     const KeyState lost = claimed_key();
@@ -333,8 +340,8 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
     } else {
         write(kKey, encode_redis_key(key_), key_.ttl_end);
         if (expiry_ == key_.ttl_end) entries_[kKey].action = "update";
-        // A `person` entry is rewritten so that it expires with its key. An `operation` entry is written only
-        // for a new or restored claim.
+        // With content-based deduplication, rewrite the user's entry if it still names this claim, so that it
+        // expires with the key. Otherwise, write the operation's entry only for a new or restored claim.
         const bool writes_operation =
             end_user() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
         if (writes_operation) write(kOperation, id, key_.ttl_end);

@@ -111,7 +111,8 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
     } else if (found != nullptr) {
         on_in_flight(pending, *found);
     } else if (pending->request.end_user && command.disconnections != disconnections_) {
-        // The command may have waited for a new connection, with a stale_after from before the loss.
+        // The connection was lost after this command was created, so its stale_after may still allow the
+        // replay of a key from before the loss. Send the claim again, which lowers stale_after.
         if (!send(pending, /*is_poll=*/false)) deliver(*pending, StoreFailed{});
     } else {
         // Mismatch is the only remaining reply that shared_result() does not translate.
@@ -219,8 +220,8 @@ void SharedClient::resend_invalidations_later() {
     loop_.after(kInvalidationResendDelay, posted_.wrap([this] { resend_invalidations(); }));
 }
 
-// Sends one command at a time. The newest write goes first, because its user is the most likely to have an
-// unexpired key.
+// Resends the failed invalidations one at a time. The newest goes first, because its user is the most likely
+// to have an unexpired key.
 void SharedClient::resend_invalidations() {
     resends_invalidations_ = !failed_invalidations_.empty();
     if (!resends_invalidations_) return;

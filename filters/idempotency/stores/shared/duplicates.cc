@@ -120,8 +120,9 @@ void WaitingDuplicates::on_poll_due(WaitQueue& queue) {
         return;
     }
 
-    // The store is unreachable, and content-based deduplication may then forward requests unprotected. The
-    // waiters are copied, because the last removal destroys the queue.
+    // The last poll could not reach the store. With content-based deduplication, end the wait now with
+    // StoreFailed, so that the requests can be forwarded without protection. Copy the waiters first, because
+    // removing the last one destroys the queue.
     const std::deque<PendingClaimRef> all = queue.waiters;
     for (const PendingClaimRef& each : all)
         remove(*each);
@@ -148,7 +149,7 @@ void WaitingDuplicates::on_key_changed(const Digest& key) {
     if (WaitQueue* const queue = queue_of(key)) poll_key(*queue);
 }
 
-// Another key now holds the operation, so the request waits for that key instead.
+// Moves a waiter to another key's queue, because that key now holds the request's operation (rules/rules.h).
 void WaitingDuplicates::change_queue(const PendingClaimRef& pending, const InFlight& found) {
     if (!pending->waiter) return;
     remove(*pending);
@@ -196,7 +197,7 @@ void WaitingDuplicates::on_poll_reply(const PendingClaimRef& pending, const Clai
         listener_.deliver(*pending, Mismatch{});
     }
 
-    // The reply does not apply to the remaining waiters.
+    // The reply does not apply to the remaining waiters, so poll again for them.
     queue = queue_of(key);
     if (queue != nullptr) poll_key(*queue);
 }

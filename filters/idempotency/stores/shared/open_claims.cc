@@ -17,7 +17,8 @@ namespace {
 constexpr int kRenewalsPerLease = 3;
 constexpr Duration kRenewalRetryDelayMax = 1s;
 
-// The delay before a report is resent begins at one of the first two values, and doubles up to the third.
+// The delay before a report is resent starts at kResendAfterBusy or kResendAfterFailure, and doubles up to
+// kResendDelayMax.
 constexpr Duration kResendAfterBusy = 5ms;
 constexpr Duration kResendAfterFailure = 250ms;
 constexpr Duration kResendDelayMax = 4s;
@@ -43,8 +44,8 @@ std::size_t reported_bytes(const Report& report) {
 
 }  // namespace
 
-// Holds one open claim. An entry lives at least until its outstanding command gets a reply, and neither timer
-// runs until then.
+// Holds one open claim. While a command for the claim is outstanding, the entry is not erased, and neither of
+// its timers runs.
 struct OpenClaims::Entry {
     Entry(OpenClaims& all, Claim granted) : claims(all), claim(std::move(granted)) {}
 
@@ -121,7 +122,8 @@ void OpenClaims::on_report_due(Entry& entry) {
     if (overdue || !try_report(entry)) retry_report(entry, kResendAfterFailure, /*owner_may_wait=*/true);
 }
 
-// The commands are sent immediately, so that they precede the claims of any retries that arrive next.
+// Resends all reports and renewals after a reconnect. They are sent immediately, so that they reach the
+// server before the claims of any retries that arrive next.
 void OpenClaims::resume() {
     for (const auto& [token, entry] : entries_) {
         if (entry->outstanding || entry->rechecking) continue;
@@ -197,8 +199,8 @@ void OpenClaims::release_unused(Claim claim, Generation generation, Instant sent
     erase(entry);
 }
 
-// If the report cannot be sent, the timer handles it, so this function never invokes a callback or erases an
-// entry.
+// Never invokes a callback or erases an entry, so it is safe to call while iterating over the entries. If the
+// report cannot be sent, the timer handles that failure later.
 void OpenClaims::send_report(Entry& entry) {
     if (!try_report(entry)) loop_.schedule(entry.report_timer, 0ns);
 }
@@ -223,8 +225,9 @@ void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
         return;
     }
     if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
-        // Do not set `again` if the claim itself is in doubt. With `again`, a release that finds no claim
-        // counts as a success, which would end the rechecks.
+        // Do not set `again` if the claim's own reply was lost. That claim may still reach the server, so its
+        // release must be repeated (see recheck()). With `again`, a release that finds no claim would count
+        // as a success, and would not be repeated.
         if (failure->in_doubt && !entry.in_doubt()) entry.again = true;
         // A server that has rejected the report would probably reject the resend too, so in that case the
         // owner does not wait for it.
@@ -266,8 +269,9 @@ void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_w
     if (claimant == nullptr) return;
 
     const Instant reported = entry.reported;
-    // The user is about to get the response, so a later identical request may be a new write. A response that
-    // was recorded late could be replayed to that request, so release the key instead.
+    // With content-based deduplication, release the key instead of storing its response late. The user is
+    // about to get the response, so a later identical request may be a new write, which must not get a
+    // replay.
     if (entry.claim.request.end_user) entry.report = Released{};
     const bool kept = enter_backlog(entry, kBacklogMax);
     const Settled intended = intended_result(*entry.report);
