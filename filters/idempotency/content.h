@@ -1,5 +1,5 @@
 // Extracts the three things by which requests without an idempotency key are compared: the user who sent the
-// request (called a "person" in the code), the client's address, and the content.
+// request, the client's address, and the content.
 //
 // Content-based deduplication (mode = "content") executes equal requests once, while `observe_duplicates`
 // only counts them. Both use these functions, so the counts predict what deduplication would do.
@@ -17,7 +17,7 @@
 
 namespace outrider::filters {
 
-// Returns the values by which keys.cookies and keys.scope identify one person. Returns nothing if the request
+// Returns the values by which keys.cookies and keys.scope identify one user. Returns nothing if the request
 // has none of the named cookies, is missing such a scope value, or has no identifying value at all. `keys`
 // may belong to another route. The result contains secrets, and must not be logged.
 std::optional<std::string> end_user_of(const Context& context, const config::IdempotencySettings& keys);

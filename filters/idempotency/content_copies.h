@@ -1,6 +1,6 @@
 // Prevents content-based deduplication (docs/guides/double-clicks.md) from replaying one user's response to
-// another user. In that mode, an equal request from the same user (a "person" in the code) is a duplicate,
-// and gets the stored response.
+// another user. In that mode, an equal request from the same user is a duplicate, and gets the stored
+// response.
 //
 // The risk comes from signed session cookies, which are identical for all guests who have made the same
 // choices, so that those guests look like one user. A response that changes such a cookie starts one guest's
@@ -22,11 +22,11 @@
 
 namespace outrider::filters {
 
-// Returns the id of the request's person in the store of `keys`, or nothing if the request identifies nobody.
+// Returns the id of the request's user in the store of `keys`, or nothing if the request identifies nobody.
 // `keys` may belong to another route.
 //
-// The person's requests to other paths may omit an additional cookie or a tenant. So only the first named
-// cookie that is present counts, or else the personal values of the scope. If two people thereby share an id,
+// The user's requests to other paths may omit an additional cookie or a tenant. So only the first named
+// cookie that is present counts, or else the personal values of the scope. If two users thereby share an id,
 // a duplicate may be executed, but their keys still differ.
 std::optional<idempotency::Digest> end_user_digest(const Context& context,
                                                    const config::IdempotencySettings& keys);

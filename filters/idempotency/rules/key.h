@@ -159,12 +159,12 @@ struct KeyedRequest {
 
     KeyLabel label{};
 
-    // Identifies the sender for content-based deduplication (rules.h), and is unset otherwise. With a person,
-    // label.key must be person->hex().
+    // Identifies the sender for content-based deduplication (rules.h), and is unset otherwise. If it is set,
+    // label.key must be end_user->hex().
     std::optional<Digest> end_user{};
 
-    // The store sets this once a person's request has found its key in flight. That request then stays a
-    // duplicate, even if the person sends another write meanwhile.
+    // The store sets this once a content-based request has found its key in flight. That request then stays a
+    // duplicate, even if the user sends another write meanwhile.
     bool saw_in_flight = false;
 
     // Returns true if a store gives both requests the same result.

@@ -8,7 +8,7 @@
 // A record begins with one byte for its type. The number after a field is its size in bytes. Integers are
 // little-endian, and times are microseconds since 1970. "stored" stands for the fields that four types share.
 //   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: always
-//             set, 4: of a person, 8: overtaken), operation 32, attempt_end 8, window_end 8, and the
+//             set, 4: content-based, 8: invalidated), operation 32, attempt_end 8, ttl_end 8, and the
 //             label's route, key and request, each as size 2 and bytes
 //   33  in flight          stored, token 8
 //   34  done               stored, status 2, size of headers 4, headers, size of body 4, body
@@ -22,7 +22,7 @@
 // 17 to 20 were once in use.
 //
 // Times are wall-clock times, since a record outlives its process. If the clock jumps forward while the
-// process is down, keys expire early. If it jumps backward, they are kept longer, but for at most one window
+// process is down, keys expire early. If it jumps backward, they are kept longer, but for at most one TTL
 // after the restart. If the clock jumps while the process is running, the store rewrites the records
 // (IdempotencyTable::set_anchor).
 #pragma once
@@ -107,7 +107,7 @@ struct ClockAnchor {
 Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& anchor);
 
 // Returns the key's state after a restart at `now`. A key in flight becomes unknown, since its owner is gone.
-// The state is absent if the record removes its key, or if the window is over.
+// The state is absent if the record removes its key, or if the TTL is over.
 KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, Instant now);
 
 }  // namespace outrider::idempotency

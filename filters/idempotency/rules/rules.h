@@ -19,9 +19,9 @@
 //   lease_end    says how long the owner counts as alive. The owner renews the lease.
 //   attempt_end  says how long the service may still be working, even if the owner is lost. It is fixed with
 //                the claim; only a release, or a response with ttl_from_response, brings it forward.
-//   expires      ends the window (the key's TTL), which counts from the claim, that is, from the first
+//   expires      ends the key's TTL, which counts from the claim, that is, from the first
 //                request. With OnLostOwner::kRelease a key expires at attempt_end, unless it is done.
-//                With ttl_from_response the same holds, and the window counts from the response.
+//                With ttl_from_response the same holds, and the TTL counts from the response.
 //
 // The generation shows whether another request has taken over the key. A response that arrives after the
 // lease has expired is still recorded if no request took over, whereas a former owner's response is ignored.
@@ -39,15 +39,15 @@
 // work before it rejected the request.
 //
 // With content-based deduplication, clients send no key. The key is derived from the request and from its
-// sender, who is called a "person". The person takes the place of the operation, so that a store can find the
-// key when the same person sends another write. That write "overtakes" the key: from then on, an equal
+// sender, who is called the "end user". The user takes the place of the operation, so that a store can find
+// the key when the same user sends another write. That write "invalidates" the key: from then on, an equal
 // request counts as a duplicate only while the key is in flight.
 //
 // Invariants
 //   * At most one owner can record an outcome: the one whose token and generation the key holds.
 //   * Forward needs an absent or expired key, a rejection of a different request, or, with kReexecute or
 //     kDeduplicated, a key with an unknown outcome. Otherwise, a caller that makes each claim durable first
-//     forwards a key at most once in its window, not counting the requests that were rejected.
+//     forwards a key at most once in its TTL, not counting the requests that were rejected.
 //   * Before attempt_end, only its owner's release or rejection, an operator's force or kDeduplicated lets a
 //     key be executed again.
 //   * A different fingerprint or operation is a mismatch in every state, except after a rejection.
@@ -103,10 +103,10 @@ struct IdempotencyPolicy {
 
     OnLostOwner on_lost_owner = OnLostOwner::kReject;
 
-    // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
+    // If true, the TTL counts from the recorded response. A key that is not done expires at attempt_end.
     bool ttl_from_response = false;
 
-    // A person's key that was claimed at least this long ago is not replayed; see is_stale().
+    // A content-based key that was claimed at least this long ago is not replayed; see is_stale().
     Duration stale_after = Duration::max();
 };
 
@@ -174,16 +174,16 @@ struct KeyState {
     // The stored response is a rejection; see Completion::rejected.
     bool rejected = false;
 
-    // The key comes from content-based deduplication, and `operation` identifies its person.
+    // The key comes from content-based deduplication, and `operation` identifies its user.
     bool of_end_user = false;
 
-    // The key's person has sent another write since the claim.
+    // The key's user has sent another write since the claim.
     bool invalidated = false;
 
     // A full table has evicted the response.
     bool response_evicted = false;
 
-    // The window will count from the response. completed() clears this flag.
+    // The TTL will count from the response. completed() clears this flag.
     bool ttl_from_response = false;
 
     // This is the response's status once the key is done, or 0 if an operator has resolved the key.
@@ -200,8 +200,8 @@ struct KeyState {
     Instant attempt_end{};
     Instant expires{};
 
-    // This becomes `expires` when the key is done. With ttl_from_response it is one window after
-    // attempt_end, and the response brings it forward.
+    // This becomes `expires` when the key is done. With ttl_from_response it is one TTL after attempt_end,
+    // and the response brings it forward.
     Instant ttl_end{};
     PackedLabel label{};
 
@@ -214,7 +214,7 @@ struct KeyState {
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }
 
-    // Returns when lapse() or the end of the window is due. The key must not be absent.
+    // Returns when lapse() or the end of the TTL is due. The key must not be absent.
     Instant due() const { return phase == KeyPhase::kInFlight ? lease_end : expires; }
 };
 
@@ -325,8 +325,8 @@ struct ClaimRequestStep {
     ClaimResult result;
 };
 
-// Returns true if a person's request must be executed although an equal one has ended. That is so if the key
-// was overtaken, has lost its response, or has reached stale_after.
+// Returns true if a content-based request must be executed although an equal one has ended. That is so if the
+// key was invalidated, has lost its response, or has reached stale_after.
 // The caller removes a stale key before claim().
 bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 

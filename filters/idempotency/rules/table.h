@@ -21,7 +21,7 @@
 //     the oldest keys that are done and older than forget_after are evicted.
 //   * A new key that still does not fit gets StoreFull. A new response displaces older ones even below
 //     responses_min, or is not stored. Each key in flight sets `reserve` aside for its response.
-//   * Apart from forget_after, archived() and a person's next write, a key is dropped only when it has
+//   * Apart from forget_after, archived() and a user's next write, a key is dropped only when it has
 //     expired, or when its owner or an operator says that it was not executed. A rejection is replaced only
 //     when the correction gets Forward.
 //   * A key is in the index of operations exactly while it holds an operation, and in the index of unknown
@@ -65,7 +65,7 @@ struct TableLimits {
     std::optional<Duration> forget_after{};
 };
 
-// Summarizes the keys or responses that a full store has evicted before the end of their window.
+// Summarizes the keys or responses that a full store has evicted before the end of their TTL.
 struct EarlyLoss {
     Instant last_claim = Instant::min();
     Instant last_expiry = Instant::min();
@@ -158,7 +158,7 @@ class IdempotencyTable {
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
 
-    // Ends the replays of all keys of `person` except `spared`, because that person has sent another write. A
+    // Ends the replays of all keys of `end_user` except `spared`, because that user has sent another write. A
     // key in flight is only flagged, because it may have waiters. The other keys are removed, and the caller
     // writes the returned records.
     std::vector<ReleasedRecord> invalidate(const Digest& end_user, const std::optional<Digest>& spared);
@@ -174,7 +174,7 @@ class IdempotencyTable {
     // Applies an operator's resolution. Only kResolved changes the key and has a record.
     ResolveEffects resolve(const Digest& key, const Resolution& resolution, Instant now);
 
-    // Expires at most `steps_max` leases and windows. More are due if next_due() <= now.
+    // Expires at most `steps_max` leases and TTLs. More are due if next_due() <= now.
     Advanced advance(Instant now, std::size_t steps_max);
 
     // Returns when advance() has work, or nullopt if it has none. The time may be in the past.
@@ -201,8 +201,8 @@ class IdempotencyTable {
         accepts_keys_ = accepts_keys;
     }
 
-    // Limits the memory used by completed keys of content-based deduplication. At the bound, a person's claim
-    // gets StoreFull.
+    // Limits the memory used by completed keys of content-based deduplication. At the bound, a content-based
+    // claim gets StoreFull.
     void set_room_for_people(std::uint64_t bytes) { people_bytes_max_ = bytes; }
 
     // Returns false if set_room() or set_room_for_people() forbids a claim for this request.
@@ -367,7 +367,7 @@ class IdempotencyTable {
     // Returns false if no key may be evicted.
     bool evict_oldest_key(const Entry* spared, Instant now);
 
-    // Expires one lease or one window. Returns false if none is due.
+    // Expires one lease or one TTL. Returns false if none is due.
     bool expire_next(Instant now, std::size_t& expired);
 
     // An entry must be untracked while its state changes. These two add it to, and remove it from, all counts

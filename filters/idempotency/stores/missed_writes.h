@@ -1,7 +1,7 @@
-// Supports content-based deduplication, in which each write from a user (a "person", see rules/rules.h) stops
-// the replay of that user's earlier writes. This table remembers the last time that a store may have failed
-// to record such a write. After a missed write, this process replays none of the user's earlier writes,
-// because their responses may be out of date.
+// Supports content-based deduplication, in which each write from a user (see rules/rules.h) stops the replay
+// of that user's earlier writes. This table remembers the last time that a store may have failed to record
+// such a write. After a missed write, this process replays none of the user's earlier writes, because their
+// responses may be out of date.
 //
 // Any thread may use the table. Its size is fixed, so several users may share an entry. At worst, a duplicate
 // is then executed instead of replayed.
@@ -18,7 +18,7 @@ namespace outrider::idempotency {
 
 class MissedWrites {
   public:
-    // Notes that the store may have missed a write of `person` at `now`. An entry never goes back in time.
+    // Notes that the store may have missed a write of `end_user` at `now`. An entry never goes back in time.
     void add(const Digest& end_user, Instant now) {
         std::atomic<Instant>& last = last_[index_of(end_user)];
         Instant known = last.load();
@@ -26,7 +26,7 @@ class MissedWrites {
         }
     }
 
-    // Returns the time since the person's last missed write, or Duration::max() if there was none. The caller
+    // Returns the time since the user's last missed write, or Duration::max() if there was none. The caller
     // uses the result as IdempotencyPolicy::stale_after.
     Duration time_since(const Digest& end_user, Instant now) const {
         const Instant last = last_[index_of(end_user)].load();

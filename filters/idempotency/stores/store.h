@@ -92,10 +92,10 @@ class StoreClient {
     // Forward, with that result's `owner`.
     virtual void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) = 0;
 
-    // With content-based deduplication, a `person` is one sender of requests (rules/rules.h). This call
-    // reports that the person sent a write that claims no key. That write "overtakes" the person's earlier
-    // writes, whose responses are then no longer replayed. The store writes only if the person has a live
-    // key. `done` runs later. Returns false, and never calls `done`, if the store is down or overloaded.
+    // With content-based deduplication, `end_user` is one sender of requests (rules/rules.h). This call
+    // reports that the user sent a write that claims no key. That write "invalidates" the user's earlier
+    // writes, whose responses are then no longer replayed. The store writes only if the user has a live key.
+    // `done` runs later. Returns false, and never calls `done`, if the store is down or overloaded.
     virtual bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) = 0;
 
     // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.
@@ -136,7 +136,7 @@ struct KeyPage {
     std::string cursor;  // empty after the last step
 };
 
-// Warns that a local store, at its present rate, cannot keep all keys and responses for their window.
+// Warns that a local store, at its present rate, cannot keep all keys and responses for their TTL.
 struct Shortage {
     // This is true if the disk is too small, and false if the memory is.
     bool of_disk = false;
@@ -233,8 +233,8 @@ struct StoreStatus {
 
     std::optional<Shortage> shortage;
 
-    // These are set if a full store has evicted responses or keys within their window. Everything younger
-    // than the given age is still stored. Only kind memory evicts keys.
+    // These are set if a full store has evicted responses or keys within their TTL. Everything younger than
+    // the given age is still stored. Only kind memory evicts keys.
     std::optional<Duration> responses_kept_for;
     std::optional<Duration> keys_kept_for;
 };
@@ -303,8 +303,8 @@ class Store {
     // All workers note here the writes that this store may have failed to record.
     MissedWrites missed_writes;
 
-    // This is the longest window of any route that has used the store. Lost keys matter for so long. Only
-    // the main thread uses this member.
+    // This is the longest TTL of any route that has used the store. Lost keys matter for so long. Only the
+    // main thread uses this member.
     Duration longest_ttl{};
 };
 

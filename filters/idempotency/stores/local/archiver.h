@@ -11,8 +11,8 @@
 //   * A key is removed from the table, and therefore from the log, only after its pack is durable and the
 //     archive can find the key.
 //   * The table holds less than two packs of final keys: the store's thread waits for a slow writer.
-//   * The expiry times in one pack differ by at most a 24th of the window, or by 10 s if that is more. So
-//     keys with short windows soon free their space.
+//   * The expiry times in one pack differ by at most a 24th of the TTL, or by 10 s if that is more. So
+//     keys with short TTLs soon free their space.
 //   * A fixed share of the disk is set aside for the log, so obsolete log records never cause a response to
 //     be evicted.
 //   * Unrelated files that fill the disk never cause the last hour's responses to be evicted, because clients

@@ -81,7 +81,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     std::size_t overdue_ = 0;
     MemberTimer<&LocalClient::check_for_stall> stall_timer_{*this};
 
-    // Holds the callback of each overtake() that awaits its reply, oldest first.
+    // Holds the callback of each invalidate() that awaits its reply, oldest first.
     std::deque<std::function<void(bool)>> invalidations_;
 
     // Collects the commands of the current loop turn.

@@ -13,7 +13,7 @@
 // Bounds of the log
 //   * Keys are moved while the log is larger than four segments plus twice the table, and at least as fast as
 //     new records arrive.
-//   * An expired response is deleted from disk within 40 s plus a twelfth of the longest window. Segments are
+//   * An expired response is deleted from disk within 40 s plus a twelfth of the longest TTL. Segments are
 //     rotated by age, so their keys expire together. A sweep moves the live keys out of a segment that
 //     contains an expired response.
 #pragma once
@@ -141,7 +141,7 @@ class LocalEngine {
     void make_archiver();
     void make_rounds();
 
-    // Returns the age at which a segment ends. The key that expires last reveals the longest window.
+    // Returns the age at which a segment ends. The key that expires last reveals the longest TTL.
     Duration segment_age_max(Instant now) const;
 
     void maintain_archive();

@@ -67,7 +67,7 @@ struct SettleCommand {
     Report report;
 };
 
-// Carries StoreClient::overtake(), which ends the replays for one sender under content-based deduplication.
+// Carries StoreClient::invalidate(), which ends the replays for one sender under content-based deduplication.
 // The replies to these commands keep their order, so the ticket needs no slot.
 struct InvalidateCommand {
     Digest end_user;
@@ -251,7 +251,8 @@ class LocalRounds {
     // `parked_since` is set if the request was parked, and now tries again.
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
 
-    // Asks the archive about each request that the table might forward. A person's key is never archived.
+    // Asks the archive about each request that the table might forward. A content-based key is never
+    // archived.
     std::optional<ClaimResult> archived_result(const ClaimRequest& claim_request,
                                                const IdempotencyPolicy& policy);
 

@@ -28,8 +28,8 @@ std::optional<RenewReply> read_renew(const Rows& rows);
 Statement call_settle(const Settlement& settlement);
 std::optional<SettleReply> read_settle(const Rows& rows, bool released_before);
 
-// Records a write of `person`, a sender under content-based deduplication; see StoreClient::overtake(). The
-// reader returns false if the person's row was locked, and the call must be repeated.
+// Records a write of `end_user`, a sender under content-based deduplication; see StoreClient::invalidate().
+// The reader returns false if the user's row was locked, and the call must be repeated.
 Statement call_invalidate(const Digest& end_user);
 bool read_invalidate(const Rows& rows);
 

@@ -38,7 +38,7 @@ class Statement {
     // Lets the other statements of a batch run before this one.
     void go_last() { goes_last_ = true; }
 
-    // Statements about one client's key, or one person, never run on two connections at once.
+    // Statements about one client's key, or one user, never run on two connections at once.
     Statement& about(std::string_view key) {
         subject_ = std::hash<std::string_view>{}(key);
         return *this;

@@ -4,11 +4,11 @@
 //
 // Each name begins with the store's prefix and "v3:". TAG is the first three hex digits of the SHA-256 of the
 // client's key. So all requests that can affect each other have their entries in one slot of a cluster.
-// rules/rules.h explains the terms operation, person and claim.
-//   {TAG}k:ID         a key's record, label and response. Redis deletes the entry at window_end
+// rules/rules.h explains the terms operation, end user and claim.
+//   {TAG}k:ID         a key's record, label and response. Redis deletes the entry at ttl_end
 //   {TAG}o:OPERATION  the id of the key that holds the operation. It counts only while that key says so too
-//   {TAG}p:PERSON     replaces that entry for content-based deduplication: the token of the claim that
-//                     holds the person
+//   {TAG}p:END_USER   replaces that entry for content-based deduplication: the token of the claim that
+//                     holds the user
 //   {TAG}v:TOKEN      says that this claim is void: it was removed, and not lost. The entry is written only
 //                     if a command of the owner may still arrive
 //   {TAG}open         a set with the names of the keys in flight or unknown. It serves only operators. A
@@ -20,7 +20,7 @@
 //   1 byte each    phase, why, reexecution, reported, rejected, ttl_from_response, has a response
 //   2, 8, 8 bytes  status, token, generation
 //   32 bytes each  fingerprint, operation
-//   8 bytes each   claimed, lease_end, attempt_end, expires, in nanoseconds before window_end
+//   8 bytes each   claimed, lease_end, attempt_end, expires, in nanoseconds before ttl_end
 //   4 bytes each   the sizes of what follows: route, client's key, request id, headers, body
 //
 // An entry's remaining TTL (PTTL) serves as the clock, so sidecars agree on the time even if their own clocks
@@ -84,7 +84,7 @@ inline constexpr std::size_t kRedisRecordBytes = 141;
 // All times of a decoded key are relative to it.
 inline constexpr Instant kRedisNow{};
 
-// Returns the value of a key's entry. The caller must make the entry expire at key.window_end.
+// Returns the value of a key's entry. The caller must make the entry expire at key.ttl_end.
 std::string encode_redis_key(const KeyState& key);
 
 // Decodes a key from the replies to GET (`value`) and PTTL (`life`). A missing entry gives an absent key.

@@ -67,7 +67,7 @@ class RedisTransaction {
 
   private:
     // Numbers the entries that a transaction may touch. kOperation is the entry of the operation, or of the
-    // person for content-based deduplication. kVoid says that this claim is void. kHolder is another key that
+    // user for content-based deduplication. kVoid says that this claim is void. kHolder is another key that
     // holds the operation.
     enum Role : std::uint8_t { kKey, kOperation, kVoid, kHolder, kRoles };
 
@@ -81,8 +81,8 @@ class RedisTransaction {
 
     std::string name_of(Role role) const;
 
-    // Claims a person's key. The script expects the record that was last read, or no record before the first
-    // read.
+    // Claims a content-based key. The script expects the record that was last read, or no record before the
+    // first read.
     RedisRequest claim_content();
 
     RedisRequest read();

@@ -57,7 +57,7 @@ struct CommandFailed {
 struct Claimed {
     Generation generation;  // not 0
     bool reexecution = false;
-    std::string exactly_once{};  // see Forward::fence
+    std::string exactly_once{};  // see Forward::exactly_once
 };
 
 // Another request is in flight, so this one must wait. This is also the reply if another transaction has
@@ -69,7 +69,7 @@ struct InFlight {
     // The request waits for this key: its own, or another key that holds its operation.
     Digest key;
 
-    // This is true if a person's key is not in flight, but merely locked by another transaction.
+    // This is true if a content-based key is not in flight, but merely locked by another transaction.
     bool only_locked = false;
 };
 
@@ -112,7 +112,7 @@ struct Settlement {
     Generation generation;
     const Report& report;
 
-    // The time since claim() was sent. A restored key counts its window and its attempt from then.
+    // The time since claim() was sent. A restored key counts its TTL and its attempt from then.
     Duration age{};
 
     // This is true if an earlier renewal or report of this claim failed, but may have been executed. That
@@ -161,11 +161,11 @@ class Backend {
 
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
     // A completion for a claim that the server has lost is stored if the key is absent or has only another
-    // claim's rejection, except under kExactlyOnce and for a person's key.
+    // claim's rejection, except under kExactlyOnce and for a content-based key.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
-    // Records that `person`, a sender under content-based deduplication, sent a write that claims no key; see
-    // StoreClient::overtake().
+    // Records that `end_user`, a sender under content-based deduplication, sent a write that claims no key;
+    // see StoreClient::invalidate().
     virtual bool invalidate(const Digest& end_user, std::function<void(bool recorded)> done) = 0;
 };
 

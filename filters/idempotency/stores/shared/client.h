@@ -10,8 +10,8 @@
 // releases it. A route with on_store_error = "forward" has by then sent its request unprotected. A duplicate
 // may then execute again, exactly as if the store had been down.
 //
-// With content-based deduplication, overtake() tells the store that a person has sent another write, which
-// ends that person's replays. A failed overtake() is sent again, so that the other sidecars learn of the
+// With content-based deduplication, invalidate() tells the store that a user has sent another write, which
+// ends that user's replays. A failed invalidate() is sent again, so that the other sidecars learn of the
 // write. Those sidecars may have failed to report writes in the same outage, and a failover may lose writes
 // that were reported. This client therefore never replays a content-based key that was stored before it last
 // lost a connection, even if it reconnected at once.
@@ -41,7 +41,7 @@ class SharedClient final : public StoreClient,
                            private Backend::Listener,
                            private WaitingDuplicates::Listener {
   public:
-    // Above this number, the oldest failed overtake() is dropped.
+    // Above this number, the oldest failed invalidate() is dropped.
     static constexpr std::size_t kFailedInvalidationsMax = 16'384;
 
     // The client reads name, max_waiting and operation_timeout from `settings`, and keeps no reference. It

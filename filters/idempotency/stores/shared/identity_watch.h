@@ -18,7 +18,7 @@ class IdentityWatch {
     // Takes what the server has just reported, and logs a change. The first identity is no change.
     void observe(StoreIdentity identity, Instant now);
 
-    // Sets the identity of `status`, and adds to its damage if the last change is less than `window` ago.
+    // Sets the identity of `status`, and adds to its damage if the last change is less than `ttl` ago.
     void describe(StoreStatus& status, Duration ttl, Instant now) const;
 
   private:

@@ -9,7 +9,7 @@
 // Reports: an HTTP client is waiting while the report is written, so the owner waits only for
 // operation_timeout. A command that is outstanding at that time may still finish first. An unrecorded report
 // then enters the backlog. The backlog is sent again after a reconnect and with a backoff, until each key's
-// window ends. A late record is better than an unknown outcome, and the server rejects the record if another
+// TTL ends. A late record is better than an unknown outcome, and the server rejects the record if another
 // owner took over.
 //
 // Unused claims: a claim whose reply was lost is released through the backlog, by its token. Nothing was
