@@ -49,7 +49,7 @@ using enum AlertRow::Check;
 // tests/docs/reference.py turns this table into the end of docs/reference/alerts.md.
 // clang-format off
 inline constexpr AlertRow kRows[] = {
-    // id                                 harm         if severe  trial        check       grace
+    // id                                 harm         if severe  canary       check       grace
     {"requests_failing",                  kRefusals,   kFailures, kIgnored,    kIfFailing},
     {"requests_rejected_or_abandoned",    kNone,       kHangs,    kIgnored,    kIfFailing},
     {"requests_overdue",                  kNone,       kHangs,    kIgnored,    kIfFailing},

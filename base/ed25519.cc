@@ -96,7 +96,8 @@ bool verify(std::string_view public_key, std::string_view message, std::string_v
     const bool valid =
         EVP_DigestVerifyInit(context.get(), nullptr, nullptr, nullptr, key.get()) == 1 &&
         EVP_DigestVerify(context.get(), raw.data(), raw.size(), input.data(), input.size()) == 1;
-    // A leftover error would fail the next TLS call of this thread.
+    // OpenSSL keeps one error queue per thread. An error left in that queue would fail the thread's next TLS
+    // call.
     ERR_clear_error();
     return valid;
 }

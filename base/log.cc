@@ -122,7 +122,8 @@ void init_log() {
     logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
     spdlog::set_default_logger(std::move(logger));
 
-    // The thread blocks all signals, which belong to the main loop. A closed pipe is then a write(2) error.
+    // Start the writer thread with all signals blocked, because the main loop handles them. A closed pipe
+    // then makes write(2) fail instead of ending the process with SIGPIPE.
     sigset_t all;
     sigset_t before;
     sigfillset(&all);

@@ -66,7 +66,7 @@ bool path_matches(std::string_view exact, std::string_view prefix, std::string_v
     const auto may_end_at = [&](std::size_t size) {
         return size == path.size() || (exact.empty() && (pattern.back() == '/' || path[size] == '/'));
     };
-    // Most patterns have no id, and need no loop over their bytes.
+    // Try a plain comparison first, because most patterns have no placeholder such as {id}.
     if (path.starts_with(pattern) && may_end_at(pattern.size())) return true;
     if (!ignored.letter_case && pattern.find('{') == std::string_view::npos) return false;
     const std::optional<std::size_t> size = matched_size(pattern, path, ignored.letter_case);
@@ -74,7 +74,8 @@ bool path_matches(std::string_view exact, std::string_view prefix, std::string_v
 }
 
 std::size_t prefix_size(std::string_view prefix, std::string_view path) {
-    // If the path is shorter than the prefix, as with "/pay" and "/pay/", the prefix covers the whole path.
+    // If the path is shorter than the prefix, as with the path "/pay" and the prefix "/pay/", the prefix
+    // covers the whole path.
     return matched_size(prefix, path, /*any_case=*/true).value_or(path.size());
 }
 

@@ -1,5 +1,5 @@
-// Matches paths against a route's `path` or `path_prefix`. Routing, validation and the guardrails share these
-// functions, so they cannot disagree about what a route matches.
+// Matches paths against a route's `path` or `path_prefix`. Routing, validation and the safety checks share
+// these functions, so they cannot disagree about what a route matches.
 //
 // A pattern segment of the form `{name}` is a placeholder, as in OpenAPI path templates. The code calls it an
 // "id". An id matches any one segment that is not empty. The name is only for the reader, and consists of

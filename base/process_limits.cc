@@ -56,7 +56,8 @@ std::string group_path(const std::string& groups, const std::string& controller)
     return {};
 }
 
-// Visits the directory of the group and of each group above it. A container may see only the topmost one.
+// Visits the directory of this process's cgroup, and those of its ancestors. Inside a container, only the
+// topmost directory may exist.
 void visit_groups(const std::string& groups, const std::string& controller,
                   const std::function<void(const std::string& directory)>& visit) {
     const std::string root = controller.empty() ? "/sys/fs/cgroup" : "/sys/fs/cgroup/" + controller;
@@ -92,7 +93,8 @@ CgroupLimits read_cgroup_limits(const ReadFile& read) {
 }
 
 unsigned processor_count() {
-    // The kernel refuses a set that is smaller than its own, and one cpu_set_t holds only 1024 CPUs.
+    // Use several cpu_set_t, because one holds only 1024 CPUs, and the call fails if the buffer is smaller
+    // than the kernel's own CPU mask.
     std::array<cpu_set_t, kProcessorsMax / CPU_SETSIZE> sets{};
     if (::sched_getaffinity(0, sizeof sets, sets.data()) != 0) return 1;
     return static_cast<unsigned>(std::max(1, CPU_COUNT_S(sizeof sets, sets.data())));

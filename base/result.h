@@ -19,7 +19,7 @@
 
 namespace outrider {
 
-// The message is a sentence that a person can act on ("cannot listen on 0.0.0.0:80: permission denied").
+// The message is a sentence that a user can act on ("cannot listen on 0.0.0.0:80: permission denied").
 // Programs branch on the code, never on the message. So pass an error on as it is, or with_context().
 struct Error {
     // Add a code only when a caller must tell that failure from the others.

@@ -24,8 +24,9 @@ const EVP_MD* sha256() {
 
 }  // namespace
 
-// OpenSSL 3 deprecates these calls in favor of EVP, which allocates twice for each digest. That costs more
-// than hashing a short string, and a request with an idempotency key needs four digests.
+// OpenSSL 3 deprecates the SHA256_* calls in favor of EVP. They are used anyway, because EVP allocates twice
+// for each digest, which costs more than hashing a short string. A request with an idempotency key needs four
+// digests.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 

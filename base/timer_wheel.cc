@@ -66,7 +66,8 @@ void TimerWheel::schedule(Timer& timer, Instant deadline) {
     timer.deadline_ = deadline;
     if (deadline == Instant::max()) return;
     if (timer.wheel_ != nullptr) {
-        // Leave the timer in its slot if the wheel reaches that slot by the new deadline.
+        // Leave the timer in its slot if the wheel reaches that slot no later than the new deadline. The
+        // timer is moved on from there if it is not due yet.
         if (timer.slot_tick_ <= std::max(tick_not_before(deadline), current_ + 1)) return;
         timer.unlink();
     }
@@ -157,7 +158,8 @@ void TimerWheel::advance(Instant now) {
             return;
         }
         current_ = tick_of(*next);
-        // If a slot's span begins at this tick, its timers move to lower levels. So the top level goes first.
+        // If a higher-level slot begins at this tick, move its timers to lower levels. Start at the top
+        // level, because a timer may land in a lower slot that also begins now.
         for (unsigned level = kLevels - 1; level > 0; --level) {
             const std::uint64_t mask = (std::uint64_t{1} << (level * kSlotBits)) - 1;
             if ((current_ & mask) == 0) cascade(level);

@@ -138,8 +138,9 @@ int run_file_with_command(const std::string& config_path, const std::vector<std:
                             .config_name = config_path});
 }
 
-// The store warns about a relative path in a config file, but the path from --keys is already absolute when
-// the store sees it, so the warning is printed here.
+// Warns if a relative --keys path is about to create an empty store. For a path in a config file, the store
+// prints this warning itself. It cannot do so for --keys, because that path has been made absolute by the
+// time the store sees it.
 void warn_of_new_relative_store(const config::Shorthand& options, const std::string& directory) {
     const std::optional<std::string> path =
         config::relative_keys_directory(options, directory, config::process_environment());
@@ -273,7 +274,8 @@ int validate(const std::string& config_path) {
     }
     if (!valid) return 1;
 
-    // Unusable certificates cause only warnings, because a build machine has none.
+    // Only warn about unusable certificates, because validation often runs on a build machine that does not
+    // have the certificate files.
     if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
         std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().message.c_str());
     if (!roots) std::fprintf(stderr, "%s: warning: %s\n", config_path.c_str(), roots.error().message.c_str());

@@ -29,8 +29,9 @@ namespace {
 // Holds one entry of a store, as proxy/admin/key_search.h describes it.
 using KeyEntry = nlohmann::ordered_json;
 
-// Selects entries for `keys list`. An empty field matches everything. The command does the filtering itself,
-// because an older sidecar would ignore such parameters, and the list may be used to release keys.
+// Selects entries for `keys list`. An empty field matches everything. Except for `state`, the command does
+// the filtering itself. An older sidecar would ignore filter parameters and return too many keys, which is
+// dangerous if the list is then used to release keys.
 struct KeySelection {
     std::string state;
     std::string service;
@@ -134,8 +135,8 @@ class KeysClient {
         return {};
     }
 
-    // Returns the entries whose id is `key`, or else those with that key. Any store that fails is an error,
-    // because that store may have another match.
+    // Returns the entries whose id is `key`. If there are none, returns those whose idempotency key is `key`.
+    // Fails if any store fails, because that store may hold another match.
     Result<std::vector<KeyEntry>> find(const std::string& key) const {
         std::vector<KeyEntry> matches;
         for (const std::string& store : stores_) {
@@ -350,7 +351,7 @@ std::string check_not_empty(const std::string& text) {
     return text.empty() ? "must not be empty" : "";
 }
 
-// If an option allows extra arguments, CLI11 reads the key "[a,b]" as the keys "a" and "b".
+// Turns off allow_extra_args, with which CLI11 would read the key "[a,b]" as the two keys "a" and "b".
 CLI::Option* add_key_argument(CLI::App& command, std::vector<std::string>& keys) {
     return command
         .add_option("key", keys,
@@ -433,8 +434,8 @@ void add_keys(CLI::App& app, int& code) {
     auto* resolve =
         add("resolve", "Record whether requests with an unknown outcome took effect", resolve_entries);
     auto* key_list = add_key_argument(*resolve, options->keys);
-    // Without extra arguments, CLI11 gives an option only its minimum number of words. So the minimum is
-    // raised to the maximum, and take_all() makes CLI11 accept fewer.
+    // Accept any number of keys. With allow_extra_args off, CLI11 gives an option only its minimum number of
+    // words. So raise the minimum to the maximum, and use take_all() to make CLI11 accept fewer.
     key_list->expected(key_list->get_expected_max(), key_list->get_expected_max())->take_all();
     auto* outcome = resolve->add_option_group("outcome", "What your service's records show");
     auto* executed = outcome

@@ -31,8 +31,8 @@ namespace {
 using outrider::Duration;
 namespace cli = outrider::cli;
 
-// The libraries take milliseconds to initialize, and SIGUSR1 must not end the process meanwhile. So the
-// loader blocks that signal first.
+// Block SIGUSR1 (log rotation) from .preinit_array, which the loader runs before it initializes the
+// libraries. That initialization takes milliseconds, during which the signal would otherwise end the process.
 [[gnu::used, gnu::section(".preinit_array")]] void (*const kAtStart)() = outrider::uv::block_rotation_signal;
 
 // As CLI11 expects, each check_ function returns an error message, or an empty string for a valid value.
@@ -152,7 +152,8 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"apply", "-f --file -c --config ", "pass the file as an argument, without an option"},
 };
 
-// The options of 0.9. They are translated before the parse, so that help and suggestions never show them.
+// Describes an option that was renamed after 0.9. Old names are translated before parsing, so that help and
+// suggestions never show them.
 struct DeprecatedOption {
     std::string_view command;
     std::string_view subcommand;  // empty if the command has none
@@ -243,7 +244,8 @@ CLI::Option* add_exactly_once(CLI::App& command, outrider::config::ExactlyOnceOp
         exactly_once = *parsed;
         return true;
     };
-    // If CLI11 required a value, it would take the next option for it. This way, it passes an empty value.
+    // Declare the value as optional. If it were required and missing, CLI11 would consume the next option as
+    // the value. This way, `read` gets an empty value instead.
     return command
         .add_option("--exactly-once", CLI::callback_t(read),
                     "Commit a POST or PATCH exactly once on these paths, such as /orders/{id}/pay, or on all "
@@ -649,8 +651,9 @@ int CommandLine::run(int argc, char** argv) {
                          option.name);
     }
 
-    // Outrider uses none of CLI11's configuration files. In those files, `ctl --key` and the argument `key`
-    // would share a name, which CLI11 2.7 refuses.
+    // Disable CLI11's own configuration files, which Outrider does not use. In such a file, `ctl --key` and
+    // the argument `key` would have the same name, and CLI11 2.7 rejects that conflict even if no file is
+    // read.
     app_.option_defaults()->configurable(false);
     app_.set_version_flag("--version", OUTRIDER_VERSION);
     app_.require_subcommand(1);

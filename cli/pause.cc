@@ -50,8 +50,8 @@ class BlockedSignals {
         sigdelset(&command_mask_, SIGUSR1);  // blocked only for outrider
     }
 
-    // Returns the next signal. Returns nothing if a child ends first, or if `time` passes first.
-    // `time` must be below one second.
+    // Waits for the next signal, and returns it. Returns nullopt if a child process ends or `time` elapses
+    // first. `time` must be below one second.
     std::optional<siginfo_t> wait(Duration time) const {
         const timespec limit{0, static_cast<long>(time / std::chrono::nanoseconds(1))};
         siginfo_t info{};
@@ -120,8 +120,8 @@ Result<void> wait_while(RemotePause& remote, PauseState state, const BlockedSign
     return {};
 }
 
-// The command shares this process's terminal, so that it can ask for a password. It outlives this process,
-// because a restart that is cut short could leave the service stopped.
+// Starts the command. It shares this process's terminal, so that it can ask for a password. It keeps running
+// if this process dies, because an interrupted restart could leave the service stopped.
 Result<pid_t> spawn_command(const std::vector<std::string>& command, const BlockedSignals& signals) {
     std::vector<char*> argv;
     for (const std::string& word : command)
@@ -139,14 +139,16 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
     return Error{"cannot start " + command[0] + ": " + uv::error_text(-error)};
 }
 
-// Returns the command's exit code as a shell reports it, or 1 if the pause did not last until its end.
+// Returns the command's exit code as a shell reports it. Returns 1 if the command succeeded but the pause
+// ended before it did.
 int run_paused(RemotePause& remote, const std::vector<std::string>& command, const BlockedSignals& signals) {
     const Result<pid_t> pid = spawn_command(command, signals);
     if (!pid) return failed(pid.error().message);
     int status = 0;
     int code = 0;
     while (::waitpid(*pid, &status, WNOHANG) == 0) {
-        // A terminal sends its signals to the command, too.
+        // Forward a signal to the command, unless it came from the terminal (SI_KERNEL), which signals the
+        // command itself.
         if (const auto info = signals.wait(kRenewInterval); info && info->si_code != SI_KERNEL)
             ::kill(*pid, info->si_signo);
         // A failed renewal is not an error, because the pause's lease lasts for several renewal intervals.

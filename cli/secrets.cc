@@ -23,12 +23,14 @@
 namespace outrider::cli {
 namespace {
 
-// A sidecar appends two names of up to 63 characters to the gossip secret, and a key has at most 256.
+// A gossip key has at most 256 characters. It consists of this secret plus a namespace and a pool name, each
+// of up to 63 characters.
 constexpr std::size_t kGossipSecretMax = 128;
 
-// If the values changed, each restarted pod would lose contact with the running ones, so the API server must
-// reject the output of a run with the wrong directory. `immutable` protects a Secret from an earlier run. The
-// custom type protects a Secret that was created by hand, because a Secret's type cannot change.
+// Running the command with the wrong directory generates new values. If those replaced the Secret, each
+// restarted pod would lose contact with the running ones, so the API server must reject the update.
+// `immutable` achieves that for a Secret from an earlier run. The custom type achieves it for a Secret that
+// was created by hand, because a Secret's type cannot change.
 constexpr const char* kSecretManifest = R"(---
 apiVersion: v1
 kind: Secret

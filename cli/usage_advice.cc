@@ -14,7 +14,8 @@
 namespace outrider::cli {
 namespace {
 
-// Advice for commands that users often guess. `command` is the one that needs a subcommand.
+// Advice for subcommands that users often guess but that do not exist. The first column names the parent
+// command, and the second lists the guesses.
 constexpr OptionAdvice kCommandAdvice[] = {
     {"outrider", "start serve server proxy up sidecar daemon -c --config --to --listen --keys ",
      "use `outrider run` to start a sidecar"},
@@ -48,7 +49,8 @@ constexpr OptionAdvice kCommandAdvice[] = {
     {"snapshot ctl", "backup ", "use `outrider ctl snapshot save FILE` to back up the control plane"},
 };
 
-// Returns the advice of the first row for `command` that has a word for which `matches` is true, or "".
+// Returns the advice of the first row that applies to `command` and lists a word that satisfies `matches`.
+// Returns "" if there is no such row.
 std::string find_advice(std::span<const OptionAdvice> rows, const CLI::App& command,
                         const std::function<bool(std::string_view)>& matches) {
     const auto has_word = [](std::string_view list, const auto& is_wanted) {
@@ -94,7 +96,8 @@ std::string command_advice(const CLI::App& command, const std::string& word) {
     return deeper.empty() ? "" : "use `" + outrider::joined(deeper, "` or `") + "`";
 }
 
-// Returns advice for an option that asks for a topic that only a config file covers, or "" without a topic.
+// Returns advice for a guessed option whose `topic` can be configured only in a config file. Returns "" if
+// `topic` is null, or if the command is neither `run` nor `inject`.
 std::string config_file_advice(const CLI::App& command, const config::Topic* topic) {
     const bool is_run = command.get_name() == "run";
     if (!is_run && command.get_name() != "inject") return {};
@@ -149,7 +152,8 @@ std::string unknown_option_message(const CLI::App& command, const std::string& a
             }
         }
     }
-    // Go programs take their long options with one dash.
+    // Users of Go programs often write a long option with one dash, so add the second dash before looking for
+    // a similar option.
     const bool lacks_dash = option.size() > 2 && !option.starts_with("--");
     const std::string similar = config::did_you_mean(lacks_dash ? "-" + option : option, known);
     if (!similar.empty()) return message + similar;

@@ -7,8 +7,10 @@ namespace {
 
 constexpr std::size_t kSparedBufferMax = 4096;
 
-// A load balancer is about to reuse a connection that has been idle for less than this, and a request fails
-// if it crosses the close. Sparing older connections too would cut downloads for clients that have left.
+// A connection that has been idle for less than this may be spared from eviction. A load balancer is likely
+// to reuse such a connection soon, and a request that it sends just as we close would fail. Connections that
+// have been idle longer are not spared: their clients have probably left, and active downloads would be
+// evicted in their place.
 constexpr Duration kSparedIdleMax = std::chrono::seconds(5);
 
 bool may_be_spared(const EvictionCandidate& candidate) {
@@ -24,7 +26,8 @@ std::size_t bytes_to_spare(const std::vector<EvictionCandidate>& candidates, std
     for (const EvictionCandidate& candidate : candidates)
         unevictable_bytes -= std::min(unevictable_bytes, candidate.bytes());
 
-    // This mark is just below Budget::Level::kNearlyFull, where a front proxy's requests are refused.
+    // Aim to keep the total below this mark. The mark is just under Budget::Level::kNearlyFull, the level at
+    // which requests from a proxy in front of Outrider begin to be refused.
     const std::size_t mark = share_bytes / 16 * 13;
     return std::clamp(mark - std::min(mark, unevictable_bytes), share_bytes / 4, share_bytes / 2);
 }

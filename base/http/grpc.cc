@@ -28,8 +28,8 @@ constexpr std::string_view kWebType = "application/grpc-web";
 constexpr std::string_view kWebTextType = "application/grpc-web-text";
 constexpr char kWebTrailersFlag = '\x80';
 
-// A server may pad each of its writes, so padding may appear anywhere. Decoding stops at the first invalid
-// byte.
+// Decodes the base64 of a grpc-web-text body, up to the first invalid byte. A server may encode each of its
+// writes separately, so '=' padding may appear anywhere in the text.
 std::string decode_web_text(std::string_view text) {
     std::string bytes;
     std::size_t bits = 0;
@@ -50,7 +50,7 @@ std::string decode_web_text(std::string_view text) {
     return bytes;
 }
 
-// `input` must begin with a whole prefix.
+// Returns the message size from gRPC's five-byte prefix. `input` must begin with a whole prefix.
 std::size_t size_in_prefix(std::string_view input) {
     std::size_t size = 0;
     for (const char c : input.substr(1, 4))

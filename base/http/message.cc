@@ -13,9 +13,9 @@ namespace outrider::http {
 
 namespace {
 
-// This mask lowercases eight bytes at once. Among token bytes, setting 0x20 yields a letter or '-' only if
-// the byte was that letter or '-', so comparing masked words is a case-insensitive comparison of header
-// names.
+// ORing a word with this mask lowercases eight bytes at once, so two masked words can be compared without
+// regard to case. There are no false matches: among the bytes that a header name may contain, setting bit
+// 0x20 yields a given letter only from that letter, and yields '-' only from '-'.
 constexpr std::uint64_t kLowerBits = 0x2020202020202020u;
 
 std::uint64_t load(const char* p, std::size_t size) {
@@ -50,7 +50,7 @@ constexpr std::size_t kHeadBlockMin = 768;
 constexpr std::size_t kKnownSizeMax = 17;
 constexpr std::size_t kKnownPerSize = 3;
 
-// The table is indexed by name length. Two words cover up to 16 bytes, so field_id() checks the middle byte
+// The table is indexed by name length. `Words` covers at most 16 bytes, so field_id() checks the middle byte
 // of a 17-byte name separately.
 struct KnownTable {
     std::array<std::array<Known, kKnownPerSize>, kKnownSizeMax + 1> by_size;
@@ -119,8 +119,9 @@ constexpr std::uint32_t last_byte_bit(std::string_view name) {
     return std::uint32_t{1} << (name.back() & 31);  // ignores case
 }
 
-// For each name length, a bitmask of the last bytes of the client address headers. It rules out nearly every
-// other name without a string comparison.
+// A quick filter for is_client_address_field(). For each name length, a bitmask records which letters end a
+// name of that length in kClientAddressFields. This rules out nearly every other name without a string
+// comparison.
 constexpr auto kClientAddressEndings = [] {
     std::array<std::uint32_t, 32> endings{};
     for (const std::string_view name : kClientAddressFields)
@@ -169,8 +170,8 @@ bool imitates_known_field(std::string_view name) {
     // that was routed.
     if (iequals(name, "SCRIPT_NAME") || iequals(name, "PATH_INFO")) return true;
 
-    // Copy to the stack to avoid an allocation. Truncating a longer name is safe, because such a name can
-    // only match by prefix.
+    // Copy to the stack to avoid an allocation. A name that does not fit can safely be truncated: it is too
+    // long to equal a known name, so only a prefix such as "x-forwarded-" can match.
     std::array<char, 2 * kKnownSizeMax> folded{};
     name = name.substr(0, folded.size());
     std::transform(name.begin(), name.end(), folded.begin(), cgi_folded);

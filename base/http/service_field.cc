@@ -4,8 +4,8 @@
 
 namespace outrider::http {
 
-// Dropped headers are read too: a header that Connection lists is already marked as dropped, but is still
-// meant for this hop.
+// Also reads headers that are marked as dropped. If the Connection header lists Outrider-Service, the parser
+// has marked it so that it is not forwarded, but it is still meant for this sidecar.
 NamedService take_named_service(const RequestHead& head, std::string_view own_service) {
     using Match = NamedService::Match;
     NamedService named;

@@ -19,7 +19,7 @@ void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeou
     open_error_ = connect(to);
     secure(tls);
     if (open_error_ != 0) {
-        // The loop reports the error later, so that open() never calls back.
+        // Report the error from a timer, so that open() never calls the handler before it returns.
         loop().schedule(connect_timer_, Duration(0));
         return;
     }
@@ -137,8 +137,9 @@ void ClientConnection::read_disable_response() {
     if (write_failure_ != WriteFailure::kNone) discard_request();
 }
 
-// Handles a write failure while the response is paused. The downstream client may not read until it has sent
-// its whole request, so the handler is told to keep writing, and those bytes are discarded.
+// Handles a write failure while reading of the response is paused. The downstream client may not read until
+// it has sent its whole request, so leaving the request blocked could deadlock. Tell the handler to keep
+// writing; the bytes that it writes are discarded.
 void ClientConnection::discard_request() {
     if (handler_ != nullptr) handler_->on_request_drained();
 }
@@ -174,7 +175,8 @@ void ClientConnection::on_connected() {
     }
 }
 
-// Check for a closed connection last, because a reset also removes the connection from the accept queue.
+// The order of the two checks matters. A reset removes the connection from the accept queue, so a reset that
+// arrived between the checks would be missed if peer_gone() ran first.
 bool ClientConnection::awaits_accept() {
     return !secured() && (uv::peer_is_in_accept_queue(fd()) || peer_gone(/*fin_counts=*/true));
 }
@@ -260,7 +262,8 @@ bool ClientConnection::on_head() {
         }
         chunked_ = false;
         begin_response(Response::kTunnel);
-        // This replaces watch_peer(), so that an idle tunnel may outlast a short outage.
+        // Switch from watch_peer() to plain TCP keepalive, which gives up later. An idle tunnel then survives
+        // a short network outage.
         keep_alive();
         loop().cancel(stall_timer_);
     } else if (head.status < 200) {
@@ -283,7 +286,8 @@ bool ClientConnection::on_head() {
 
     handler_->on_response_head(head);
 
-    // The handler may have detached, and more of the response may already be in the buffer.
+    // If the handler has just detached, close now. Otherwise on_read() would go on parsing the buffered rest
+    // of the response, with no handler to receive it.
     if (handler_ == nullptr) drop();
     return state_ != State::kClosing;
 }
@@ -294,8 +298,8 @@ void ClientConnection::begin_response(Response next) {
 }
 
 // Delivers the response's end, and then pools or closes the connection. Only a connection that
-// `ended_cleanly` is reused. After an early end, the upstream might read the rest of the body as
-// a new request.
+// `ended_cleanly` is reused. In particular, if the response ended before the request, the upstream might read
+// the rest of the request body as a new request.
 void ClientConnection::finish_response(bool ended_cleanly) {
     ClientHandler* handler = handler_;
     handler_ = nullptr;
@@ -304,8 +308,9 @@ void ClientConnection::finish_response(bool ended_cleanly) {
                           request_ == Request::kFinished && !blocked() &&
                           parser_.error() == ParseError::kNone;
 
-    // The trailers live in the parser, which the next bind() resets. So the handler runs before the
-    // connection returns to the pool, and any request that it starts gets another connection.
+    // Call the handler before the connection returns to the pool. Otherwise a request that the handler starts
+    // could get this connection, and bind() would reset the parser while the handler still uses the trailers
+    // that are stored in it.
     handler->on_response_end(response_ == Response::kEndedEarly ? std::span<const Field>()
                                                                 : parser_.trailers());
     if (state_ == State::kClosing) return;
@@ -344,7 +349,8 @@ void ClientConnection::on_eof() {
         return;
     }
 
-    // Only a genuine FIN may end a body that is delimited by the connection's close.
+    // A body without a length ends when the connection closes. Treat such a body as complete only after an
+    // orderly close. After a reset, or a TLS connection that ended without close_notify, it may be truncated.
     const bool is_genuine_fin = write_failure_ != WriteFailure::kReset && !eof_unauthenticated();
     if (response_ != Response::kAwaited && is_genuine_fin && parser_.finish()) {
         finish_response(/*ended_cleanly=*/false);
@@ -375,8 +381,8 @@ ClientError ClientConnection::disconnect_error() const {
                                                               : ClientError::kReset;
 }
 
-// An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
-// section 9.5).
+// An upstream may respond early and close, so that our write fails while its response is still unread (RFC
+// 9112 section 9.5). If a response is expected, keep reading for kWriteErrorGrace instead of failing at once.
 void ClientConnection::on_write_error(int os_error) {
     const bool expects_response = handler_ != nullptr && state_ == State::kOpen &&
                                   (response_ == Response::kAwaited || response_ == Response::kReceiving);

@@ -1,8 +1,8 @@
 // The client's end of an HTTP/1.1 connection. It serves one exchange at a time: a request and its response.
 //
 // The connection does the reading, framing and timeouts; a ClientHandler interprets the response. A handler
-// with a serialized request writes it through TcpStream instead, then
-// calls request_begun() and request_finished().
+// whose request is already serialized writes those bytes directly through TcpStream, and then calls
+// request_begun() and request_finished().
 //
 // Invariants:
 //   * a response or an error reaches the bound handler; unsolicited bytes close the connection

@@ -10,8 +10,8 @@
 namespace outrider::http {
 
 namespace {
-// A safety margin. The server starts its idle timer before the response reaches us, and our next request must
-// reach the server before that timer expires.
+// We stop reusing a connection this long before the server's idle timeout. The server starts its timer before
+// the response reaches us, and our next request must reach the server before that timer expires.
 constexpr Duration kTimeoutMargin = std::chrono::seconds(1);
 
 // A longer timeout is cut to this one, so that the arithmetic cannot overflow.

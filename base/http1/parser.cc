@@ -21,9 +21,10 @@ constexpr std::size_t kMethodMax = 32;
 // This text follows a request's target. Each '0' stands for a digit.
 constexpr std::string_view kVersionPattern = " HTTP/0.0\r\n";
 
-// Chunk framing gets a fixed allowance, plus a ratio per payload byte. A one-byte chunk costs 5 bytes of
-// framing. Responses get more, because real upstreams stream tiny chunks, whereas from a client they indicate
-// an attack.
+// Limits the bytes of chunk framing in a body to a fixed allowance (the grace), plus a number of bytes per
+// payload byte (the ratio). For comparison, a one-byte chunk has 5 bytes of framing. The limits are higher
+// for responses, because real upstreams stream tiny chunks, whereas tiny chunks from a client indicate an
+// attack.
 constexpr std::uint64_t kRequestFramingGrace = 64 * 1024;
 constexpr std::uint64_t kRequestFramingRatio = 4;
 constexpr std::uint64_t kResponseFramingGrace = 1024 * 1024;
@@ -171,8 +172,9 @@ struct Http1Callbacks {
         return -1;
     }
 
-    // The framing ratio is checked where the payload begins. Later payload must not offset earlier framing,
-    // or the result would depend on how the input was split.
+    // Checks the limit on chunk framing before each piece of payload is counted. If only the totals of a read
+    // were checked, later payload could make up for an earlier excess of framing, and the result would depend
+    // on how the input was split into reads.
     static int on_body(llhttp_t* p, const char* at, std::size_t size) {
         Http1Parser& parser = self(p);
         const auto framing = static_cast<std::size_t>(at - parser.base_) - parser.payload_;
@@ -388,8 +390,8 @@ Step Http1Parser::parse_head(std::string_view input) {
 }
 
 // Reads `method SP target SP version CRLF` (RFC 9112 section 3), and enters State::kHead at its end. `bytes`
-// is the head so far, of which earlier calls have read `head_size_`. The first wrong byte decides the error,
-// so the error does not depend on how the input was split.
+// is the head so far; earlier calls have already read its first `head_size_` bytes. The first invalid byte
+// decides the error, so the error does not depend on how the input was split.
 bool Http1Parser::read_request_line(std::string_view bytes) {
     std::uint32_t at = head_size_;
     if (text_begin_ == 0) {
@@ -419,7 +421,7 @@ bool Http1Parser::read_request_line(std::string_view bytes) {
     return read_version(bytes.substr(text_begin_ + text_size_, kVersionPattern.size()));
 }
 
-// `rest` is what has arrived of the line after the target.
+// `rest` is the part of the request line after the target, as far as it has arrived.
 bool Http1Parser::read_version(std::string_view rest) {
     if (rest == " HTTP/1.1\r\n" || rest == " HTTP/1.0\r\n") {
         parser_.http_minor = rest.ends_with("1\r\n") ? 1 : 0;

@@ -1,4 +1,5 @@
-// Interprets and validates a head whose lines parser.cc has found: its target, framing and connection fields.
+// Interprets and validates the target, framing and connection fields of a message head, after parser.cc has
+// split the head into lines.
 #include <algorithm>
 #include <array>
 #include <map>
@@ -54,7 +55,7 @@ Method method_of(std::string_view text) {
 
 using FieldsByName = std::map<std::string, std::vector<FieldRef*>>;
 
-// Returns the fields that a Connection option may remove, which are all but Host.
+// Returns the fields that a client or server may remove by listing them in Connection: all except Host.
 FieldsByName removable_fields(const Head& head) {
     FieldsByName by_name;
     for (FieldRef& field : head.all()) {
@@ -217,8 +218,9 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
     bool keep_alive = false;
     bool upgrade = false;
 
-    // Each other token of Connection names a field to drop. A head may hold hundreds of thousands of tokens,
-    // so the fields are looked up in a map.
+    // Any token of Connection other than close, keep-alive and upgrade names a field to drop. A head may hold
+    // hundreds of thousands of tokens, so look the fields up in a map instead of scanning them for each
+    // token.
     std::optional<FieldsByName> by_name;
     if (facts.connection) {
         for (const FieldRef& f : head.all()) {
@@ -245,8 +247,9 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
     head.upgrade = upgrade && facts.upgrade != nullptr && head.version_minor == 1;
     if (!head.upgrade) return;
 
-    // The h2c upgrade is obsolete (RFC 9113 section 3.1). Requests inside its tunnel would bypass all routes.
-    // The same holds for TLS (RFC 2817), which Apache HttpClient offers with every GET.
+    // Ignore upgrades to HTTP/2 and to TLS, because requests inside the resulting tunnel would bypass all
+    // routes. The h2c upgrade is obsolete anyway (RFC 9113 section 3.1). The TLS upgrade (RFC 2817) is
+    // common: Apache HttpClient offers it with every GET.
     for (const FieldRef& f : head.all()) {
         if (f.id != FieldId::kUpgrade) continue;
         for_each_list_element(head.value(f), [&](std::string_view token) {
@@ -367,12 +370,13 @@ bool Http1Parser::finish_response_head() {
     if (!read_transfer_coding(head, facts) || !read_content_length(head, facts)) return false;
     read_connection(head, facts);
     if (response_to_head_ || is_bodiless_status(head.status)) {
-        // This Content-Length says how long the body of a GET would be, and is forwarded. A 1xx or 204
-        // response must not have one (RFC 9110 section 8.6).
+        // In a response to HEAD or a 304, Content-Length says how long the body of a GET would be, so forward
+        // the header. A 1xx or 204 response must not have it (RFC 9110 section 8.6).
         if (facts.content_length != nullptr && head.status >= 200 && head.status != 204) {
             head.fields[facts.content_length - head.fields].dropped = false;
         }
-        // Some upstreams send the announced body anyway, and it would be read as the next response.
+        // Do not reuse the connection if a body was announced. Some upstreams send that body anyway, and it
+        // would be read as the next response.
         if (head.framing != Framing::kNone) head.keep_alive = false;
         head.framing = Framing::kNone;
     } else if (facts.content_lengths == 0 && facts.transfer_encodings == 0) {

@@ -15,7 +15,7 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
     timeouts_ = timeouts;
     open_error_ = connect(to);
     if (open_error_ != 0) {
-        // The loop reports the error later, so that open() never calls back.
+        // Report the error from a timer, so that open() never calls back before it returns.
         loop().schedule(connect_timer_, Duration(0));
         return;
     }
@@ -121,7 +121,7 @@ void PipelinedConnection::cancel_request(Id id) {
     for (std::size_t i = 0; i < queue_.size(); ++i) {
         if (queue_[i].id != id) continue;
         queue_[i].handler = nullptr;
-        // For a request that is not sent yet, on_turn_end() calls the hook.
+        // If the request has not been sent yet, on_turn_end() calls on_request_abandoned() when it sends it.
         if (i < begun_count_) on_request_abandoned(id);
         // A paused response must be read to its end, so that it can be discarded.
         if (i == 0) read_enable(id);
@@ -234,8 +234,8 @@ bool PipelinedConnection::on_head() {
         return false;
     }
 
-    // Only the timeout from the Keep-Alive header is obeyed, not its `max`. Requests beyond `max` may already
-    // have been sent, and they are safe to resend.
+    // Obey only the timeout from the Keep-Alive header, and ignore its `max` number of requests. We may
+    // already have sent more than `max`, and pipelined requests are safe to resend if the server closes.
     announced_.on_response(head);
     responding_ = true;
     read_disabled_ = false;
@@ -260,8 +260,8 @@ bool PipelinedConnection::on_informational(ResponseHead& head) {
         return false;
     }
 
-    // Interim responses are not forwarded, because only the final response shows whether the upstream
-    // responds in order.
+    // Do not forward a 1xx response, because it might belong to another client's request. Only the final
+    // response shows whether the upstream responds in order.
     return true;
 }
 
@@ -303,8 +303,8 @@ bool PipelinedConnection::on_end() {
         start_reading();
     }
 
-    // The trailers live in the parser. `delivering_end_` keeps a push() from within the handler from
-    // resetting it.
+    // The trailers point into the parser. If the handler calls push(), `delivering_end_` keeps that call from
+    // resetting the parser.
     delivering_end_ = true;
     if (handler != nullptr) handler->on_response_end(parser_.trailers());
     delivering_end_ = false;
@@ -339,7 +339,8 @@ void PipelinedConnection::on_error(int os_error) {
     deliver_failures();
 }
 
-// Responses may still be waiting to be read (RFC 9112 section 9.5).
+// Keep reading for kWriteErrorGrace after a failed write, because the upstream may have sent responses before
+// it closed (RFC 9112 section 9.5).
 void PipelinedConnection::on_write_error(int os_error) {
     if (!connected_ || queue_.empty() || !reading()) {
         on_error(os_error);
@@ -377,7 +378,7 @@ void PipelinedConnection::on_connect_failed() {
 
 void PipelinedConnection::on_idle_timeout() {
     if (gone_) return;
-    // A request that was pushed in this turn is written at the turn's end.
+    // The connection is not idle if a request was pushed in this turn and has yet to be written.
     if (!queue_.empty()) {
         restart_read_timer();
         return;
@@ -487,7 +488,8 @@ void PipelinedConnection::remove_request(Id id, const ClientFailure& failure) {
     }
 }
 
-// This runs last in an event, because a handler may retry on another connection or end other requests.
+// Notifies the handlers of the failures collected so far. Call this last in an event, because a handler may
+// retry on another connection or end other requests.
 void PipelinedConnection::deliver_failures() {
     if (delivering_failures_) return;
     delivering_failures_ = true;

@@ -51,8 +51,9 @@ Result<void> ServerConnection::start(int fd) {
 // ---- input ------------------------------------------------------------------------------------------------
 
 void ServerConnection::on_read(std::string_view data) {
-    // Input extends the lingering close, unless the connection was refused before its first byte. A refused
-    // connection may exceed the listener's connection limit, so it must close soon.
+    // During a lingering close (base/http/linger.h), input postpones the deadline. The exception is a
+    // connection that was refused before its first byte: it may be above the listener's connection limit, so
+    // it must close soon.
     if (state_ == State::kLingering && version_ != Version::kUndecided)
         linger_.on_input(loop().now(), data.size());
     if (state_ != State::kOpen) return;  // input is discarded
@@ -80,8 +81,8 @@ void ServerConnection::on_read(std::string_view data) {
     if (!closing()) schedule_deadline_check();
 }
 
-// A client has begun a TLS handshake on a plain port. The parser rejects those bytes with 400, which a TLS
-// client cannot read. So only the log can explain the failure.
+// Logs that a client has begun a TLS handshake on a plain-text port. The parser rejects those bytes with a
+// 400 that a TLS client cannot read, so only the log can explain the failure.
 void ServerConnection::warn_of_tls() {
     thread_local Instant quiet_until{};
     if (loop().now() >= quiet_until) {
@@ -92,8 +93,8 @@ void ServerConnection::warn_of_tls() {
     }
 }
 
-// ALPN selects the protocol, or else the first bytes do (RFC 9113 sections 3.2 and 3.3). While the first
-// bytes are ambiguous, the HTTP/1 parser reads them too.
+// ALPN selects the protocol. Without ALPN, the first bytes do (RFC 9113 sections 3.2 and 3.3). While those
+// bytes could still be the start of HTTP/2's preface, return false, so that the HTTP/1 parser reads them too.
 bool ServerConnection::try_switch_to_http2(std::string_view data) {
     constexpr std::string_view kPreface = "PRI * HTTP/2.0";
     const std::string_view missing = kPreface.substr(preface_seen_);
@@ -126,7 +127,8 @@ bool ServerConnection::must_pause_parsing() const {
     if (waits_to_start_) return true;
     if (input_ == Input::kBody) return false;
 
-    // After an upgrade request, either another request or tunnel data may follow (RFC 9110 section 7.8).
+    // The bytes after an upgrade request are either tunnel data or another request, depending on the
+    // response. So wait for that response (RFC 9110 section 7.8).
     const bool upgrade_is_undecided =
         back_ != nullptr && back_->request_.upgrade && input_ != Input::kTunnel && !back_->response_finished_;
     if (upgrade_is_undecided) return true;
@@ -140,7 +142,8 @@ bool ServerConnection::has_room_for_request() const {
     return stream_count_ < std::min(limits_->pipelined_first + prompt_responses_, limits_->pipelined_max);
 }
 
-// Returns true if the parser is between two requests, and the next one must wait for the next turn.
+// Returns true if the parser is between two requests, and the next request must wait for the loop's next turn
+// because this connection has used up its share of time (base/uv/fair_share.h).
 bool ServerConnection::must_postpone_request() {
     return parser_.blank() && request_turn_ == loop().turn() && !has_time_left();
 }
@@ -289,8 +292,8 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) {
         if (!other->keep_alive_ && other != &stream) return false;
     }
 
-    // HTTP/1.1 cannot refuse a single request, so when memory is short, the request waits for an earlier
-    // response.
+    // When memory is short, the request waits until an earlier response has finished. Unlike HTTP/2, HTTP/1.1
+    // has no way to refuse just one stream.
     if (loop().budget().admits_parallel_request()) return true;
     loop().budget().record_shortage(loop().now());
     return false;
@@ -422,12 +425,13 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
     if (parsing_ == Parsing::kInactive) make_progress();
 }
 
-// Continues with the requests and the FIN that have waited for a response, or for this turn.
+// Processes buffered input and the client's FIN, which had to wait for a response or for the loop's next
+// turn.
 void ServerConnection::make_progress() {
     advance_queue();
     if (closing()) return;
 
-    // Trying postponed input again after each response would only copy it.
+    // Leave postponed input for the next turn. Processing it now would only copy it back into the buffer.
     if (!postponed()) process_pending();
     if (fin_received_ && input_ != Input::kTunnel && !closing()) input_ended();
     if (closing()) return;

@@ -15,7 +15,8 @@ constexpr std::uint64_t kNotMeasured = ~std::uint64_t{0};
 constexpr Duration kDrainIdleTimeout = std::chrono::seconds(1);
 constexpr Duration kDisconnectCheckInterval = std::chrono::seconds(1);
 
-// Below this size, unread output in the kernel is too small to be worth an attack.
+// The minimum read rate is not enforced for up to this much unread output in the kernel. A client cannot tie
+// up enough memory that way to be a threat.
 constexpr std::uint64_t kUnwatchedOutputMax = 16 * 1024;
 
 std::uint64_t bytes_in(Duration window, std::uint64_t bytes_per_second) {
@@ -33,8 +34,9 @@ Instant ServerConnection::next_disconnect_check() const {
     return disconnect_checked_at_ + (fin_received_ ? limits_->fin_grace : kDisconnectCheckInterval);
 }
 
-// A client that has closed both directions responds to our next bytes with a reset. After a FIN, the only
-// evidence that the client is still reading is therefore a write that did not cause a reset.
+// A FIN does not reveal whether the client has closed both directions or is still reading. A client that has
+// closed both answers our next bytes with a reset. So after a FIN, assume that the client has gone unless we
+// have written something since, without getting a reset.
 bool ServerConnection::client_seems_gone() const {
     if (peer_gone(/*fin_counts=*/false)) return true;
     if (!fin_received_ || input_ == Input::kTunnel || limits_->half_close || blocked()) return false;
@@ -86,7 +88,8 @@ Instant ServerConnection::phase_deadline(bool sending) const {
     }
     if (input_ == Input::kHead) return phase_began_ + limits_->header_timeout;
 
-    // The next request has arrived, however long the loop takes to get to it.
+    // A connection with postponed input is not idle. Its next request has arrived and only waits for the
+    // loop.
     if (postponed()) return Instant::max();
 
     // A client that pauses before the end of its response is not idle.
@@ -131,7 +134,8 @@ void ServerConnection::check_for_disconnect(Instant now) {
 
     disconnect_checked_at_ = now;
 
-    // A FIN may wait behind unread bytes. Those bytes may complete the request, so the stream goes on.
+    // A FIN may have arrived behind bytes that we have not read yet. Tell the handler, but do not abort the
+    // stream, because those bytes may complete the request.
     if (!fin_received_ && input_ != Input::kTunnel && peer_gone(/*fin_counts=*/true))
         front_->handler_->on_client_ended();
 }

@@ -1,4 +1,5 @@
-// Offers an HTTP/1.1 connection for eviction (base/http/eviction.h), and ends it.
+// Reports an HTTP/1.1 connection as a candidate for eviction (base/http/eviction.h), and evicts it if it is
+// chosen.
 #include "base/http1/server_connection.h"
 
 namespace outrider::http {
@@ -43,8 +44,8 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
     const bool has_request = front_ != nullptr || has_next_request() || has_output || next_request_arrived();
     const std::string route(front_ != nullptr ? front_->holding().route : "");
 
-    // If the newest request can still be refused, the requests before it keep their responses. Input that
-    // follows an upgrade request is not necessarily another request.
+    // Prefer refusing only the newest request, so that the requests before it still get their responses.
+    // Input after an upgrade request does not count as a request, because it may be tunnel data.
     const bool has_unparsed_request = back_ != nullptr && !back_->request_.upgrade && has_next_request();
     const bool can_refuse =
         input_ == Input::kBody ? !back_->response_started_ : waits_to_start_ || has_unparsed_request;
@@ -65,7 +66,7 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
     pending_.reset();
     count_input();
 
-    // Reading discards the input that the kernel holds.
+    // Keep reading, to discard the input that the kernel holds and so free its memory.
     update_reading();
     return has_request ? std::optional(route) : std::nullopt;
 }

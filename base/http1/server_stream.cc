@@ -11,8 +11,8 @@ constexpr std::size_t kPooledHeadMax = 4096;  // largest buffer kept when pooled
 // A pooled stream keeps a buffer for held output only up to this capacity.
 constexpr std::size_t kPooledOutputMax = 64;
 
-// Upper bounds on the size of the response headers, excluding the reason phrase and the given fields: the
-// status line, the framing headers and Connection.
+// Upper bounds on the bytes that this file adds to a response head: the status line without its reason
+// phrase, the framing headers, and Connection.
 constexpr std::size_t kInformationalOverheadMax = 40;
 constexpr std::size_t kResponseOverheadMax = 160;
 

@@ -10,8 +10,9 @@ namespace {
 constexpr Duration kFrameInterval = Duration(std::chrono::seconds(1)) / 33;
 constexpr std::int64_t kUsefulFrameCredit = 10;
 
-// The budget is large because a client may acknowledge a long run of DATA frames late. It is capped so that a
-// day of normal traffic cannot build up enough credit for a flood.
+// Caps the budget for frames that advance no request (see FrameMonitor in bounds.h). The cap is high, because
+// a client may acknowledge a long run of DATA frames late and all at once. Without a cap, a day of normal
+// traffic would build up enough credit for a flood.
 constexpr std::int64_t kBudgetMax = 100'000;
 constexpr std::uint32_t kPaddingMax = 256;
 
@@ -40,7 +41,8 @@ std::optional<ErrorCode> FrameMonitor::read(std::string_view bytes, Instant now)
 }
 
 std::size_t FrameMonitor::step_size(std::string_view bytes) const {
-    // The length in a frame's header is unknown while a part of that header is missing.
+    // If the last read ended inside a frame header, the frame's length is unknown. Make the rest of that
+    // header a step of its own.
     if (frame_header_size_ != 0) return std::min(bytes.size(), frame_header_.size() - frame_header_size_);
 
     unsigned streams = 0;
@@ -78,7 +80,8 @@ std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {
 
     head_ends_ = (type == NGHTTP2_HEADERS || type == NGHTTP2_CONTINUATION) && has(NGHTTP2_FLAG_END_HEADERS);
     if (type == NGHTTP2_PRIORITY && id == 0) return ErrorCode::kProtocol;
-    // nghttp2 checks the frames within a header block, and those whose id is not a client's stream.
+    // Leave two cases to nghttp2: frames inside a header block, and frames with an even stream id, which no
+    // client stream has.
     if (head_began_ || id % 2 == 0) return std::nullopt;
     if (type == NGHTTP2_RST_STREAM) ended_id_ = id;
     if (type != NGHTTP2_HEADERS && type != NGHTTP2_DATA) return std::nullopt;
@@ -99,8 +102,9 @@ std::optional<ErrorCode> FrameMonitor::use_id(std::uint32_t id) {
         return std::nullopt;
     }
 
-    // HEADERS on an older stream id may be trailers. That request may already have been executed, so only an
-    // id that was never used is refused.
+    // HEADERS with an older stream id are either trailers or a request that was opened out of order. Refuse
+    // the stream only if its id was never used. A refusal tells the client that it can safely retry, but a
+    // request that is sending trailers may already have been executed.
     const std::uint32_t age = (highest_id_ - id) / 2;
     if (age < used_ids_.size() && !used_ids_[age]) {
         used_ids_[age] = true;

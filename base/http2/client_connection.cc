@@ -30,7 +30,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
             .began = connection.loop().now(), .read_timeout = read_timeout, .connected = connection.ready_};
     }
 
-    // The peer's SETTINGS have arrived. Without a free stream, the request fails as unprocessed.
+    // Called when the peer's SETTINGS have arrived. If the peer allows no further stream, the request fails
+    // as unprocessed.
     void on_ready(bool has_free_stream) {
         state_.connected = true;
         if (has_free_stream) {
@@ -149,7 +150,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     }
 
     void on_stream_end(std::span<const http::Field> trailers) override {
-        // An upstream that wants no more of the request resets the stream (RFC 9113 section 8.1).
+        // If the response ends before the request, the upload continues, provided that the handler agrees. An
+        // upstream that does not want the rest resets the stream (RFC 9113 section 8.1).
         state_.response_ended = !end_sent() && !stream_closed() && handler_->on_early_response_end(trailers);
         if (state_.response_ended) {
             read_enable_response();
@@ -178,7 +180,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
 
     void on_timeout(Instant now) override;
 
-    // Back-pressure bounds each stream's buffer, and the budget refuses new streams when the sum grows.
+    // Charges the stream's output buffer to the memory budget. No limit is checked here: back-pressure bounds
+    // each buffer, and new streams are refused when the budget runs low.
     void count_output() { output_.set(connection_->loop().budget(), wire().body_out.capacity()); }
 
     // The read timeout runs once the request is sent or blocked, or the response has begun. It stops while we
@@ -193,8 +196,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         }
     }
 
-    // Ends the stream. The object lives until on_stream_closed(), or until the returned
-    // handler retires the connection.
+    // Ends the stream, and returns its former handler. This Request stays valid until on_stream_closed(),
+    // which may run as soon as the returned handler retires the connection.
     http::ClientHandler& detach_handler() {
         if (!stream_closed() && head_sent()) {
             ++connection_->resets_;
@@ -243,7 +246,8 @@ void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
     } else {
         state_.response_begun = true;
         connection_->got_response_ = true;
-        // Trailers may follow "Content-Length: 0".
+        // Trailers may follow even "Content-Length: 0". Use chunked framing then, so that they can be
+        // forwarded.
         const bool bodiless = state_.is_head_request || head.status == 204 || head.status == 304;
         if (more && !bodiless && head.framing == http::Framing::kNone) head.framing = http::Framing::kChunked;
     }
@@ -362,7 +366,7 @@ void ClientConnection::start_waiting_requests() {
     ready_ = true;
     loop().cancel(settings_timer_);
 
-    // A handler may end or begin other requests, so each search starts from the beginning.
+    // Search from the beginning each time, because a handler may end or begin other requests.
     const auto next_waiting = [this]() -> Request* {
         for (Stream& stream : streams()) {
             if (auto& request = static_cast<Request&>(stream); !request.connected()) return &request;
@@ -377,8 +381,8 @@ void ClientConnection::start_waiting_requests() {
     }
 }
 
-// Fails the requests that cannot wait any longer, at the end of the turn. The connection stays open for the
-// others.
+// Gives up on the requests that cannot wait any longer for the peer's SETTINGS. Their handlers learn of the
+// failure at the end of the turn. The connection stays open if other requests are still waiting.
 void ClientConnection::on_settings_overdue(Instant now) {
     std::vector<Request*> leaving;
     for (Stream& stream : streams()) {
@@ -457,7 +461,8 @@ void ClientConnection::on_error(int os_error) {
     end();
 }
 
-// Responses and a GOAWAY may still wait to be read. They say which requests were not processed.
+// Keep reading for a while after a failed write. Responses or a GOAWAY may still be unread, and a GOAWAY says
+// which requests the upstream did not process.
 void ClientConnection::on_write_error(int os_error) {
     if (!connected_) {
         on_error(os_error);

@@ -75,8 +75,8 @@ void NamedHost::find(std::function<void(const Result<uv::SocketAddress>&)> found
     });
 }
 
-// The handle owns the call. Each event that reaches the sink holds one more reference, because the sink may
-// destroy the handle.
+// The Fetch handle owns the call. While a callback of the sink runs, the call holds an extra reference to
+// itself, because that callback may destroy the handle.
 class Fetch::Call final : public std::enable_shared_from_this<Call>, private ClientHandler {
   public:
     Call(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink)
@@ -111,7 +111,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
 
   private:
     void connect(const uv::SocketAddress& address) {
-        // A connection needs a connect timeout. If the request has none, this one expires after the deadline.
+        // A connection needs a connect timeout. If the request sets none, use one that is longer than the
+        // request's overall timeout, so that the overall timeout fires first.
         const Duration timeout = request_.connect_timeout ? *request_.connect_timeout
                                                           : *request_.timeout + std::chrono::seconds(1);
         if (target_.http2) {
@@ -202,8 +203,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     }
 
     void on_stayed_open() {
-        // If the loop was delayed, the server's close may still be unread. The fetch must not succeed then,
-        // and the next read will fail it.
+        // If the loop was delayed, the server may have closed the connection without our having read the
+        // close yet. Do not report success in that case; the next read fails the fetch.
         if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(/*fin_counts=*/true))
             finish();
     }

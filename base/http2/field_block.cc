@@ -8,7 +8,8 @@ namespace outrider::http2 {
 namespace {
 constexpr std::size_t kHardLimitFactor = 4;  // times the limits
 
-// add() has applied the limits on size and count. The lines that this file adds must not count against them.
+// Lifts the HTTP/1.1 parser's limits on the size and number of headers. add() has already applied them to the
+// peer's fields, and the lines that this file adds must not count against them.
 http::ParserLimits without_head_limits(http::ParserLimits limits) {
     limits.head_bytes_max = INT32_MAX;
     limits.fields_max = INT32_MAX;
@@ -20,7 +21,8 @@ void append(std::string& text, const Pieces&... pieces) {
     (text.append(std::string_view(pieces)), ...);
 }
 
-// nghttp2 has already rejected a response's connection-specific fields.
+// Returns true if a trailer of a gRPC response may be forwarded. Connection-specific fields need no check
+// here, because nghttp2 has already rejected them.
 bool may_be_metadata(std::string_view name) {
     return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
 }
@@ -41,7 +43,7 @@ std::string with_encoded_ends(std::string_view message) {
 }
 }  // namespace
 
-// This runs for every field. Unless it is flattened, g++ calls memcmp or memcpy for each short literal.
+// add() runs for every field. Without gnu::flatten, g++ calls memcmp or memcpy for each short literal.
 [[gnu::flatten]] bool FieldBlock::add(std::string_view name, std::string_view value,
                                       const http::ParserLimits& limits) {
     facts_.size += name.size() + value.size() + kFieldOverhead;
@@ -160,7 +162,7 @@ std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimit
         !http::is_host_and_port(scratch.request.authority()))
         return BadHead{400, "invalid Host"};
 
-    // RequestRules checks the path only for the schemes http and https.
+    // Reject a full URL in :path. RequestRules misses that case if :scheme is neither http nor https.
     if (scratch.request.absolute_form) return BadHead{400, ":path is not a path"};
     return std::nullopt;
 }
@@ -175,8 +177,8 @@ std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::Pa
 }
 
 void FieldBlock::to_trailers(const FieldBlock& head, std::vector<http::Field>& out) const {
-    // The trailers of a gRPC response are application metadata, and clients do not merge them into the
-    // headers.
+    // Filter the trailers of a gRPC response less strictly than others. They are application metadata, and
+    // gRPC clients do not merge them into the headers.
     const bool metadata = head.facts_.status.size != 0 && (text_.starts_with("grpc-status:") ||
                                                            text_.find("\ngrpc-status:") != std::string::npos);
     for_each_line(text_, [&](std::string_view name, std::string_view value) {

@@ -10,7 +10,7 @@ http::ServerLimits page_limits(Duration idle_timeout) {
     limits.body_idle_timeout = std::chrono::seconds(10);
     limits.idle_timeout = idle_timeout;
 
-    // With HTTP/1 only, the connection limit also bounds how many pages are built at once.
+    // Disable HTTP/2, so that the connection limit also bounds how many pages are built at once.
     limits.http2 = false;
     return limits;
 }
@@ -31,8 +31,9 @@ Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
 }
 
 bool Server::make_room(int fd) {
-    // Each port may use a third of the reserved descriptors, and the rest keep accept() working. Evict a
-    // connection that holds a reserved descriptor, because any listener could take a freed shared one.
+    // Some file descriptors are reserved for servers like this one (uv::OpenFiles). Each port may use a third
+    // of them, so that some remain for accept(). At that limit, evict a connection that holds a reserved
+    // descriptor. Freeing an unreserved one would not help, because any listener could take it.
     const uv::OpenFiles& files = capacity_.files;
     if (files.all > files.shared && std::cmp_greater_equal(fd, files.shared)) {
         std::uint64_t reserved_in_use = 0;

@@ -11,11 +11,12 @@ constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAW
 // Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
 constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
-// A connection with streams may be evicted once its socket, an unfinished head or one postponed read has
-// stopped them this long.
+// A connection with requests may be evicted as a whole once it has been stuck for this long: on output that
+// the client does not read, on an unfinished header block, or on one read of postponed input.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
-// A connection may use the memory budget's reserve if the fixed cost of its requests plus the headers of the
-// current read is at most this size. Earlier headers and bodies are not counted.
+// A light connection may still start parallel requests when memory is nearly full. A connection is light if
+// the fixed cost of its requests plus the headers of the current read is at most this size. Bodies, and the
+// headers of earlier reads, are not counted.
 constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
@@ -58,7 +59,8 @@ void ServerConnection::on_read(std::string_view data) {
     postponed_input_->since = loop().now();
     postponed_input_->charge.set(loop().budget(), rest.size());
 
-    // This also keeps a FIN from ending the connection before its requests are parsed.
+    // Stop reading until the postponed input is parsed. Otherwise a FIN could end the connection before the
+    // requests in that input have started.
     stop_reading();
     postpone();
 }
@@ -131,14 +133,15 @@ Ref<RefCounted> ServerConnection::hold_stream_slot() {
 }
 
 bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
-    // Update the memory measurement first. A single read can start a thousand requests, and until it ends,
-    // nothing else is read or evicted while responses pile up.
+    // Measure the memory first. A single read can start a thousand requests. Until that read has been
+    // processed, no other socket is read and nothing is evicted, so upstream responses pile up in the kernel.
     loop().measure_unread_input_if_due();
     const Budget& budget = loop().budget();
     if (budget.admits_parallel_request(more_bytes) && budget.free_bytes() >= 0) return true;
 
-    // One read of a flood can use all the memory below kNearlyFull before anything is evicted. So half of the
-    // remaining memory is reserved for connections with few requests.
+    // Memory is short. A flood can use up everything below kNearlyFull in a single read, before anything is
+    // evicted. To keep serving other clients, half of the memory above that level is reserved for connections
+    // with few requests.
     const std::size_t head_bytes = earlier_decoded_bytes_ + decoded_bytes();
     const bool is_light = active_requests() * http::kStreamBytes + head_bytes <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
@@ -226,11 +229,12 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
     const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0) +
                                  (postponed_input_ ? postponed_input_->charge.bytes() : 0);
 
-    // A front proxy's connection carries healthy clients as well as slow readers. Evict individual streams
-    // instead of the connection as long as they hold more memory than it does.
+    // One connection from a proxy in front of Outrider carries both healthy clients and slow readers. So
+    // offer a connection with requests for eviction only if it is stuck, and holds at least as much memory
+    // itself as its evictable streams do.
     if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
 
-    // A request that has arrived must not pay for the idle time before it.
+    // If the next request has already arrived, the idle time before it must not count toward eviction.
     const bool is_idle =
         open_streams() == 0 && !postponed() && (unread_memory() == 0 || !next_request_arrived());
     candidates.push_back({.connection = this,
@@ -326,7 +330,8 @@ Instant ServerConnection::check_socket(Instant now) {
 
     if (const auto next = socket_rate_.check(now, bytes_written() - unsent(), rule)) return *next;
 
-    // A consumer that pauses may stop reading its socket before its windows are used up.
+    // The client reads too slowly. Tolerate that if one of its streams is allowed to stall: a client that
+    // pauses such a stream may stop reading the whole socket before its flow-control windows are used up.
     if (has_stream_that_may_stall()) {
         socket_rate_.suspend();
         return now + rule.grace;

@@ -7,7 +7,8 @@ namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kPooledHeadMax = 4096;
-// The end of an early response waits this long for a client that has stopped sending.
+// If a response ends before its request, END_STREAM is held back (see end_early()) until the client has sent
+// nothing for this long.
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
 }  // namespace
 
@@ -109,7 +110,7 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
     }
 
     // A paused upload is waiting for the service, so it is not normally evicted. Evict it here if memory is
-    // short and its client has sent more than the narrow window allows.
+    // short and its client has sent more than the reduced window (InitialWindow::kNarrow) would allow.
     if (window_held() && withheld_bytes() > InitialWindow::kNarrow &&
         connection_->loop().budget().above(Budget::Level::kNearlyFull)) {
         connection_->loop().budget().record_shortage(connection_->loop().now());
@@ -197,8 +198,8 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
     state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
                       status == 204 || status == 304;
 
-    // Resume reading here. Handlers do not resume a complete request, so it would otherwise count as paused
-    // indefinitely.
+    // If the request is complete, end any pause here. Handlers do not resume a complete request, so the
+    // stream would otherwise count as paused indefinitely.
     if (request_complete_) read_enable_request();
     return begin_status(status, fields_bound);
 }
@@ -346,14 +347,15 @@ std::optional<http::EvictionCandidate> ServerStream::eviction_candidate(Instant 
     const bool has_output = unsent_bytes() != 0 || response_finished_;
     if (has_output && (connection_->blocked() || !connection_->window_is_open(*this))) {
         candidate.waited = now - state_.output_since;
-        // The paused upstream's socket soon holds at least this much.
+        // A blocked stream pauses its upstream, whose socket soon buffers at least one more read. Count that
+        // too.
         if (send_blocked() && !response_finished_) candidate.buffered_bytes += uv::TcpStream::kRead;
         return candidate;
     }
 
-    // Count a response that the client cannot accept even before it has been read from the upstream. A busy
-    // worker copies such responses more slowly than the upstream sends them, so they must be evicted while
-    // still unread.
+    // Also count response bytes that still wait in the upstream's socket, if they exceed what the client can
+    // accept. A busy worker reads such responses more slowly than upstreams send them, so their streams must
+    // be evictable before the bytes have been read.
     const std::size_t deliverable_bytes = connection_->blocked() ? 0 : connection_->send_window(*this);
     candidate.has_unread_input = held.unread_response_bytes > deliverable_bytes;
     if (candidate.has_unread_input) candidate.buffered_bytes += held.unread_response_bytes;
@@ -376,7 +378,7 @@ void ServerStream::evict() {
     state_.evicted = true;
     reject(503, http::kEvictedReason);
 
-    // check() ends the stream.
+    // Release the memory now. check() ends the stream later.
     fixed_charge_.clear();
     charge_.clear();
 }
@@ -421,10 +423,10 @@ Instant ServerStream::check_reader(Instant now) {
     return Instant::max();
 }
 
-// The response has ended before its request. RFC 9113 section 8.1 allows an immediate reset, but curl, Java
-// and Node then drop the response. The reset is therefore delayed, except for a gRPC call (its status has
-// ended the call), for a client that is waiting for 100 Continue (it has no upload to finish), and when the
-// memory is needed now.
+// Resets a stream whose response has ended before its request. RFC 9113 section 8.1 allows an immediate
+// reset, but curl, Java and Node then drop the response, so the reset is normally delayed. It is immediate in
+// three cases: for a gRPC call, which its status has already ended; for a client that waits for 100 Continue,
+// and so has no upload to finish; and when the memory is needed now.
 Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
     const Instant end =

@@ -11,13 +11,13 @@
 namespace outrider::http2 {
 
 namespace {
-// Limits the frames queued for a peer that does not read, besides two for each open stream. nghttp2 itself
-// limits only PING and SETTINGS acks.
+// At most this many frames, plus two for each open stream, may be queued for a peer that does not read.
+// nghttp2 itself limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
 
-// Returns the window for a connection on which a stream's window has grown. The result should be large, so
-// that it does not slow that stream down. But it must be a small part of the budget, because a burst of new
-// streams can use all of it before the peer learns of narrow windows.
+// Returns the connection-level window to use once a stream's window has grown. It should be large, so that it
+// does not slow that stream down. But it must be a small part of the memory budget, because a burst of new
+// streams can fill all of it before the peer learns that we have reduced their windows.
 std::int32_t grown_connection_window(const Budget& budget) {
     constexpr std::int64_t kWindowMax = std::int64_t{8} * kStreamWindowMax;
     const std::int64_t affordable = budget.bytes_max() / 24;
@@ -51,9 +51,10 @@ std::string refusal_frame(std::uint32_t id) {
     return frame;
 }
 
-// We announce a narrow window to the peer, but hide it from nghttp2. nghttp2 would enforce that window as
-// soon as the peer acknowledges it, although a peer with several threads may still send older DATA. So
-// nghttp2 gets empty SETTINGS to send, and Session::send() replaces that frame with initial_window_frame().
+// When memory is short, we announce a small ("narrow") initial stream window to the peer; see InitialWindow
+// in receive_window.h. nghttp2 must not know of it. nghttp2 would enforce the window as soon as the peer
+// acknowledges it, but a peer with several threads may still send DATA that it had queued earlier. So nghttp2
+// gets empty SETTINGS to send, and Session::send() replaces that frame with initial_window_frame().
 constexpr std::string_view kEmptySettings{"\0\0\0\4\0\0\0\0\0", 9};
 
 // RFC 9113 section 6.5.1 has the format.
@@ -150,9 +151,10 @@ void Session::mark_closed(Stream& stream, ErrorCode code) {
     state.code = code;
     if (state.window.growth() != 0) last_window_needed_ = state.window.needed();
 
-    // On the server side, mute a stream that did not complete, so that a canceled request is not started. A
-    // client still wants the partial response. A completed stream is not muted, because after an early
-    // response, the closing frame carries the last bytes of the request.
+    // On the server side, deliver no more input from a stream that did not complete, so that a canceled
+    // request is not started. A completed stream still delivers its input: after an early response, the frame
+    // that closes the stream carries the last bytes of the request. The client side always delivers, because
+    // it wants a partial response.
     const bool completed = code == ErrorCode::kNoError && state.end_sent && state.end_received;
     if (side_ == Side::kServer && !completed) state.muted = true;
     stream.leave_list();
@@ -189,8 +191,8 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
     Stream::Wire& wire = stream.wire();
     // A step that does not double the window is not worth a frame.
     for (; wanted / 2 >= wire.state.window.size(); wanted /= 2) {
-        // The smallest step is exempt from narrowing, so that a large message can still get out of a narrow
-        // window.
+        // Growth up to twice the default window is allowed even while the budget narrows windows. Otherwise a
+        // large message would be stuck with a narrow window.
         const std::size_t growth = wanted - wire.state.window.size();
         if (loop().budget().above(Budget::Level::kEviction, growth)) continue;
         if (wanted > 2 * kStreamWindow && loop().budget().narrows_windows(growth)) continue;
@@ -199,8 +201,8 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.state.id,
                                               static_cast<std::int32_t>(wanted));
 
-        // The smallest step fits in the connection's initial window. Leave that window alone, because
-        // widening it would let a burst of streams send more.
+        // A stream window of up to twice the default fits in the connection's initial window. Do not widen
+        // the connection's window for it, because that would let a burst of streams send more.
         if (wanted <= 2 * kStreamWindow) return;
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0,
                                               grown_connection_window(loop().budget()));
@@ -223,8 +225,9 @@ void Session::adjust_initial_window() {
     }
 }
 
-// Sends a WINDOW_UPDATE once half of a narrow window is used. nghttp2 would wait for half of a full window,
-// which the peer cannot send. The stream must have no withheld bytes.
+// Sends a WINDOW_UPDATE once half of a narrow window is used. nghttp2 does not know that the window is
+// narrow, and would wait for half of a full window, which the peer may not send. Call this only if the
+// stream's consumer has taken all received bytes (`withheld` is 0).
 void Session::refill_narrow_window(Stream& stream) {
     const std::int32_t id = stream.wire().state.id;
     const std::int32_t used = nghttp2_session_get_stream_effective_recv_data_length(session_.get(), id);
@@ -253,8 +256,7 @@ std::size_t Session::send_window(Stream& stream) const {
 void Session::submit(Stream& stream) {
     Stream::Wire::State& state = stream.wire().state;
     if (state.blocked && side_ == Side::kServer) {
-        // Large responses are interleaved. By default nghttp2 prefers the oldest stream
-        // and starves the others.
+        // Interleave large responses. By default, nghttp2 prefers the oldest stream and starves the others.
         const nghttp2_extpri in_turns{.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
         nghttp2_session_change_extpri_stream_priority(session_.get(), state.id, &in_turns,
                                                       /*ignore_client_signal=*/1);
@@ -393,7 +395,8 @@ void Session::send_ping() {
 
 void Session::announce_goaway() {
     nghttp2_submit_shutdown_notice(session_.get());
-    // nghttp2 sends a PING first, but ours must follow the GOAWAY. So Callbacks::on_frame_sent submits it.
+    // A PING must follow this GOAWAY, but nghttp2 would send a PING that is submitted now ahead of it. So
+    // Callbacks::on_frame_sent submits the PING.
     ping_acked_ = false;
     send_later();
 }

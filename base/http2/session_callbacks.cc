@@ -14,7 +14,7 @@ namespace {
 constexpr std::size_t kContinuationsMax = 8;
 constexpr std::size_t kUnreadResponsesMax = 1000;
 
-// One read may bring this many 1xx heads for a stream.
+// A stream is reset if it gets more than this many 1xx responses in one read.
 constexpr std::size_t kInterimMax = 16;
 
 // This limit on outgoing heads is larger than any head that we accept.
@@ -131,7 +131,8 @@ struct Session::Callbacks {
                         std::size_t name_size, const std::uint8_t* value_bytes, std::size_t value_size,
                         std::uint8_t, void* user) {
         Session& session = self(user);
-        // The stream was reset. nghttp2 then skips the rest of the block without checking each field.
+        // If the stream was reset, this result makes nghttp2 skip the rest of the block without checking each
+        // field.
         if (session.decoding_ == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         const std::string_view name = text_of(name_bytes, name_size);
         const std::string_view value = text_of(value_bytes, value_size);
@@ -156,7 +157,8 @@ struct Session::Callbacks {
             reset_for_error(session, stream, ErrorCode::kEnhanceYourCalm);
             return;
         }
-        // RFC 9113 section 8.2.1 forbids whitespace at the ends of a value, but gRPC's libraries send it.
+        // RFC 9113 section 8.2.1 forbids whitespace at the ends of a value. Tolerate it only for gRPC, whose
+        // libraries send it.
         if ((wire.head_in.padded() || wire.trailers_in.padded()) && !wire.state.grpc) {
             reset_for_error(session, stream, ErrorCode::kProtocol);
             return;
@@ -347,10 +349,10 @@ nghttp2_session* Session::new_session() {
     nghttp2_option_set_no_auto_window_update(options, 1);
     nghttp2_option_set_no_closed_streams(options, 1);
 
-    // RequestRules checks requests instead.
+    // On the server side, turn off nghttp2's HTTP validation. RequestRules checks requests instead.
     nghttp2_option_set_no_http_messaging(options, side_ == Side::kServer ? 1 : 0);
 
-    // Callbacks::on_fields_complete() checks this instead.
+    // Callbacks::on_fields_complete() checks for whitespace around values instead.
     nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(options, 1);
     nghttp2_option_set_max_continuations(options, kContinuationsMax);
     nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);

@@ -31,7 +31,8 @@ BodyValue value_at(JsonMember node, std::string_view pointer) {
     std::string_view string;
     if (node.element.get(string) != simdjson::SUCCESS)
         return {BodyValue::Kind::kUnreadable, "is neither a string nor a number"};
-    // The reader replaces each lone surrogate with the same character, so two ids could become one.
+    // Reject lone surrogates. The reader replaces each of them with U+FFFD, so two different ids could become
+    // equal.
     if (with_plain_values(node.text) != node.text)
         return {BodyValue::Kind::kMalformed, "is not valid Unicode"};
     return {BodyValue::Kind::kFound, std::string(string)};
@@ -67,7 +68,8 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
 
     // RFC 8259 section 8.1 lets a parser ignore a byte order mark.
     if (text.starts_with("\xef\xbb\xbf")) text.remove_prefix(3);
-    // The reader may parse again after with_plain_values(), which does not lengthen the text.
+    // text.size() is enough capacity. The reader may parse the text again after with_plain_values(), but that
+    // function never lengthens it.
     JsonReader reader(text.size(), kBodyDepthMax);
     const std::string_view padded = reader.hold(trim_json(text));
     const std::optional<dom::element> root = reader.parse(padded);
@@ -86,7 +88,8 @@ std::size_t memory_to_read(std::string_view body) {
     const auto values = std::count_if(body.begin(), body.end(), [](char c) {
         return c == ',' || c == ':' || c == '[' || c == '{' || c == '%';
     });
-    // The text exists as a padded copy, as unescaped strings, and perhaps as a decoded form.
+    // The text is held up to three times: as a padded copy, as unescaped strings, and, for an HTML form, as
+    // the decoded payload field.
     return 3 * body.size() + kBytesPerValue * static_cast<std::size_t>(values);
 }
 

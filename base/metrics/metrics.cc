@@ -44,7 +44,8 @@ void render_child(ExpositionWriter& out, const LabelNames& names, const LabelVal
     out.sample(names, values, std::to_string(sum));
 }
 
-// The count is the sum of the buckets, so that +Inf and _count agree while workers go on counting.
+// Derives _count from the buckets, so that it equals the +Inf bucket even if workers record values during the
+// scrape.
 template <typename Cell>
     requires std::is_same_v<Cell, Histogram> || std::is_same_v<Cell, SizeHistogram>
 void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,

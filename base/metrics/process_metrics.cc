@@ -16,8 +16,8 @@
 namespace outrider {
 namespace {
 
-// Files in /proc report no size. These files are short, so 64 KiB is enough. Each read from offset 0 returns
-// current values.
+// Reads up to 64 KiB of a file in /proc. Such files do not report their size, but the ones used here are
+// short. Each call reads from offset 0, and so gets current values.
 std::string read_small_file(int fd) {
     std::string text(64 * 1024, '\0');
     std::size_t used = 0;
@@ -136,7 +136,7 @@ void collect(const ProcFiles& files, Samples& samples) {
 }  // namespace
 
 std::function<void(Samples&)> process_metrics() {
-    // The boot time is cached now, while a descriptor is still available.
+    // Cache the boot time now, because the process may be out of file descriptors by the first scrape.
     (void)boot_time();
     return [files = std::make_shared<ProcFiles>()](Samples& samples) { collect(*files, samples); };
 }

@@ -55,7 +55,7 @@ CallerResult caller_of(std::span<const std::string> uris, std::span<const std::s
 
     if (dns_names.empty()) return {};
 
-    // This also keeps a DNS name from looking like a SPIFFE id.
+    // Validating the DNS name also keeps a certificate from passing it off as a SPIFFE ID.
     if (!is_dns_name(dns_names[0], "*"))
         return {.caller = {}, .refusal = "the certificate's first DNS name is not valid"};
     return {to_lower(dns_names[0])};

@@ -31,7 +31,8 @@ int no_password(char*, int, int, void*) {
     return -1;
 }
 
-// Returns an empty list if any certificate is damaged, because the file may be half written.
+// Returns an empty list if any certificate is damaged. The file may be only half written, so its other
+// certificates must not be used either.
 std::vector<OwnedX509> read_certificates(const std::string& text) {
     std::vector<OwnedX509> out;
     const OwnedBio in = reader_of(text);
@@ -104,8 +105,8 @@ Context::Context() : raw_(SSL_CTX_new(TLS_method())) {
     SSL_CTX_set_ciphersuites(raw_,
                              "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
 
-    // The default includes finite-field groups, which let a client make a handshake 100
-    // times as costly (CVE-2002-20001).
+    // Choose the key exchange groups explicitly. OpenSSL's default includes finite-field groups, with which a
+    // client can make a handshake 100 times as costly (CVE-2002-20001).
     SSL_CTX_set1_groups_list(raw_, OPENSSL_VERSION_NUMBER >= 0x30500000
                                        ? "?*X25519MLKEM768/*X25519:P-256:P-384"
                                        : "X25519:P-256:P-384");
@@ -141,7 +142,8 @@ const Context& Context::system() {
     static const Context* const context = [] {
         auto* const made = new Context;
         SSL_CTX_set_default_verify_paths(made->raw_);
-        // The static binary also runs where OpenSSL's default directory does not exist, as in our image.
+        // Fall back to the usual CA bundles if OpenSSL's default file is missing. The static binary also runs
+        // on systems that do not have OpenSSL's default directory, such as our container image.
         if (std::getenv("SSL_CERT_FILE") == nullptr && ::access(X509_get_default_cert_file(), R_OK) != 0) {
             for (const char* const bundle :
                  {"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"})

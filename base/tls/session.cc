@@ -58,8 +58,9 @@ bool has_host(X509* certificate, const std::string& host, bool wildcards) {
                            nullptr) == 1;
 }
 
-// Accepts a wildcard only if our own certificate has the same one. The pods of one StatefulSet may share a
-// wildcard, but an ingress with "*.internal" must not pass as a member.
+// Checks the host name of another member of a group or control plane. A wildcard is accepted only if our own
+// certificate has the same wildcard. The pods of one StatefulSet may share a wildcard, but an ingress with a
+// certificate for "*.internal" must not pass as a member.
 bool has_member_host(const SSL* ssl, X509* certificate, const std::string& host) {
     X509* const own = SSL_get_certificate(ssl);
     const std::size_t dot = host.find('.');
@@ -68,7 +69,8 @@ bool has_member_host(const SSL* ssl, X509* certificate, const std::string& host)
     return has_host(certificate, host, shared);
 }
 
-// Describes why a certificate was rejected. OpenSSL's own words for an unknown CA do not lead to the fix.
+// Describes why a certificate was rejected. For an unknown CA, it adds advice, because OpenSSL's message does
+// not say how to fix the problem.
 const char* verification_failure(int code) {
     switch (code) {
         case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
@@ -256,8 +258,8 @@ struct Session::Callbacks {
                      "ctl`, --server-name)";
     }
 
-    // Watches the messages after the handshake. OpenSSL alone would reply to renegotiations
-    // and key updates forever.
+    // Fails the session if the peer tries to renegotiate, or updates its keys too often. OpenSSL alone would
+    // reply to any number of such messages.
     static void on_message(int sent, int, int type, const void* data, std::size_t size, SSL* ssl, void*) {
         if (sent != 0 || size == 0 || !session_of(ssl).established_) return;
         const char first = *static_cast<const char*>(data);
@@ -311,7 +313,8 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     SSL_set_bio(ssl_, bio, bio);
     SSL_set_ex_data(ssl_, 0, this);
 
-    // OpenSSL 3.5 shows no record headers to a callback that is set after the handshake.
+    // Set the callback now, although it acts only after the handshake. OpenSSL 3.5 passes no record headers
+    // to a callback that is set later.
     SSL_set_msg_callback(ssl_, Callbacks::on_message);
     X509_VERIFY_PARAM_set_time(SSL_get0_param(ssl_), now.unix_seconds());
     if (end == End::kServer) {
@@ -339,7 +342,8 @@ Session::~Session() {
 }
 
 void Session::offer_key() {
-    // The key is tied to SHA-256. A server that chose a suite with SHA-384 would have to ignore the key.
+    // Offer only cipher suites with SHA-256, the hash to which the pre-shared key is tied. A server that
+    // chose a suite with SHA-384 would have to ignore the key.
     require(SSL_set_min_proto_version(ssl_, TLS1_3_VERSION) == 1 &&
                 SSL_set_ciphersuites(ssl_, "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256") == 1,
             "OpenSSL must support TLS 1.3");
@@ -455,7 +459,8 @@ void Session::handle_ssl_error(int result) {
     }
 
     const int alert = code - SSL_AD_REASON_OFFSET;
-    // In TLS 1.3 the client finishes its handshake before the server has checked the client's certificate.
+    // In TLS 1.3 the client finishes its handshake before the server has checked the client's certificate. A
+    // rejection then arrives as an alert on a session that already counts as established.
     const bool refused_late =
         SSL_version(ssl_) == TLS1_3_VERSION && !got_plain_text_ && refuses_handshake(alert);
     const bool is_alert = alert >= 0 && alert <= UINT8_MAX;

@@ -70,7 +70,8 @@ bool is_tcp_queued(const SocketAddress& server, const SocketAddress& client) {
     return reply && reply->idiag_state == kEstablished && reply->idiag_inode == 0;
 }
 
-// A Unix socket is found only by its inode, so the query is about our own end.
+// A Unix socket can be looked up only by its inode, and the server's end has none until it is accepted. So
+// look up our own end, and check whether its peer has an inode.
 bool is_unix_queued(int fd) {
     struct stat own{};
     if (::fstat(fd, &own) != 0) return false;

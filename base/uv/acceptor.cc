@@ -52,8 +52,9 @@ void count_shed(Instant now) {
         total - shed_reported.exchange(total));
 }
 
-// Raises the soft limit on open files to the hard limit for the lifetime of this object. The limit is
-// process-wide, so other threads close any reserved descriptor that they receive in the meantime.
+// Makes the reserved descriptors (see OpenFiles) available for the lifetime of this object, by raising the
+// soft limit on open files to the hard limit. The limit is process-wide, so another thread may get a reserved
+// descriptor in the meantime. That thread detects this with is_reserved_fd(), and closes it.
 class ReservedFdScope {
   public:
     ReservedFdScope() {
@@ -71,7 +72,8 @@ class ReservedFdScope {
     rlimit before_{};
 };
 
-// Returns whether the path is a Unix socket's file that is `ours`, or whose process no longer listens.
+// Returns true if the path holds a Unix socket file that may be deleted: either the caller knows that it is
+// `ours`, or no process listens on it anymore.
 bool is_replaceable_socket(const SocketAddress& address, bool ours) {
     struct stat file{};
     if (::lstat(address.path().c_str(), &file) != 0 || !S_ISSOCK(file.st_mode)) return false;
@@ -99,7 +101,8 @@ void accept_both_families(int fd, const SocketAddress& address) {
     if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
 }
 
-// With net.ipv6.conf.all.disable_ipv6 a socket binds to [::], but not even loopback has an IPv6 address.
+// Also checks that some interface has an IPv6 address. With net.ipv6.conf.all.disable_ipv6, a socket can
+// still bind to [::], although not even loopback has such an address.
 bool has_ipv6() {
     const int fd = ::socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fd < 0) return errno != EAFNOSUPPORT;
@@ -299,8 +302,9 @@ void Acceptor::refuse_new() {
     }
     if (address().is_unix()) return;  // no handshake to wait for
 
-    // A classic BPF filter on the listening socket drops segments with SYN and without ACK. The final ACKs of
-    // handshakes pass. A dropped client retries a second later, and is refused by then.
+    // Attach a classic BPF filter that drops new connection attempts (SYN without ACK). Handshakes in
+    // progress still complete, because their final ACKs pass. A client whose SYN was dropped retries a second
+    // later. The socket has closed by then, so the client gets a clean refusal.
     sock_filter program[] = {
         {BPF_LD | BPF_B | BPF_ABS, 0, 0, 13},     // the flags
         {BPF_ALU | BPF_AND | BPF_K, 0, 0, 0x12},  // ACK | SYN
@@ -311,9 +315,9 @@ void Acceptor::refuse_new() {
     const sock_fprog filter{sizeof program / sizeof *program, program};
     if (::setsockopt(fd_, SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter) == 0) return;
 
-    // Since Linux commit 5d39580f68e6, that filter needs CAP_NET_ADMIN. Since Linux 5.7, any user may bind a
-    // socket to an interface. With an interface that does not exist, no SYN finds the socket. Handshakes in
-    // progress still complete, and their connections are bound to no interface.
+    // Since Linux commit 5d39580f68e6, that filter needs CAP_NET_ADMIN. As a fallback, bind the socket to an
+    // interface that does not exist, which any user may do since Linux 5.7. New SYNs then no longer reach the
+    // socket. Handshakes in progress still complete, and their connections do not inherit the binding.
     const int missing_interface = std::numeric_limits<int>::max();
     if (::setsockopt(fd_, SOL_SOCKET, SO_BINDTOIFINDEX, &missing_interface, sizeof missing_interface) == 0)
         return;
@@ -335,8 +339,9 @@ void Acceptor::close(Acceptor* acceptor) {
         if (done->spare_fd_ >= 0) ::close(done->spare_fd_);
         delete done;
     });
-    // The socket closes now and not in the callback, so that no handshake completes in between. uv_close
-    // comes first because it removes the number from epoll, and another thread may reuse that number.
+    // Close the socket now rather than in the callback, so that no handshake completes in between. This must
+    // follow uv_close(), which removes the descriptor from epoll: once the descriptor is closed, another
+    // thread may reuse its number.
     ::close(fd);
 }
 

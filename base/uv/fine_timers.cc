@@ -47,12 +47,12 @@ void FineTimers::on_readable() {
     if (::read(fd_, &expirations, sizeof expirations) < 0) return;
     const Instant now = loop_.now();
 
-    // In tests, the loop's clock may be stopped while the kernel's clock runs. The timer wheel then takes
-    // over, because the loop would otherwise spin.
+    // In tests, the loop's clock may be stopped while the kernel's clock runs. Rearming the timerfd would
+    // then make the loop spin, so leave the remaining timers to the timer wheel.
     const bool clock_runs = now >= armed_for_;
     armed_for_ = Instant::max();
 
-    // A callback may schedule or destroy any timer.
+    // Move the timers to a separate list first, because a callback may schedule or destroy any timer.
     List<FineTimer> unvisited;
     while (FineTimer* const timer = timers_.front())
         unvisited.push_back(*timer);

@@ -76,7 +76,8 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
         loop.evict_if_needed();
-        // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
+        // Repeat until nothing is left. The output of a TurnEnd hook may block or break a stream, whose owner
+        // is then notified and may add another hook.
         while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty() || !loop.to_delete_.empty())
             loop.run_turn_ends();
         loop.schedule_postponed_streams();
@@ -102,9 +103,11 @@ Loop::~Loop() {
     require(uv_loop_close(&loop_) == 0, "every handle is closed before its loop");
 }
 
-// Clients may send faster than this loop reads, and cgroup v2 charges the process for the input that waits.
-// A turn reads every ready socket, and a stream that leaves input behind measures it (may_read()). So unknown
-// input piles up only during a long turn. It is measured when it could have filled the rest of the budget.
+// Returns true if it is time to measure the unread input in this loop's sockets. That input matters because
+// cgroup v2 counts it as the process's memory, and clients may send faster than the loop reads. Each turn
+// reads every ready socket, and a stream that leaves input unread measures it itself (TcpStream::may_read()).
+// Unmeasured input therefore piles up only during a long turn. A measurement is due once the turn has lasted
+// long enough for new input to fill the rest of the memory budget.
 bool Loop::measurement_is_due() {
     if (!evict_) return false;
     constexpr std::int64_t kInputBytesPerNanosecond = 4;  // 32 Gbit/s
@@ -117,12 +120,12 @@ void Loop::measure_unread_input_if_due() {
     if (measurement_is_due()) measure_unread_input();
 }
 
-// Tasks must not run between two reads of the same socket, because a task could start a new request on that
-// socket.
+// `may_run_tasks` is false if libuv is about to read the same socket again. A task must not run between two
+// such reads, because it could start a new request on that socket.
 void Loop::after_socket_event(bool may_run_tasks) {
     if (measurement_is_due()) {
-        // Run the tasks first. They include connections that another loop has accepted for this one, and
-        // those receive input too.
+        // Run the posted tasks first. Some of them hand over connections that another loop has accepted, and
+        // the unread input of those connections must be measured too.
         if (may_run_tasks) run_tasks();
         measure_unread_input();
     }
@@ -236,7 +239,8 @@ void Loop::run_tasks() {
     running_tasks_.clear();
 }
 
-// The wakeup keeps the next poll from sleeping, and arrives among that poll's events.
+// Arranges for the postponed streams to resume in the next turn. uv_async_send() keeps the next poll from
+// sleeping, and its callback resumes the streams among that poll's other events.
 void Loop::schedule_postponed_streams() {
     if (postponed_.empty()) return;
     while (StreamLink* const link = postponed_.front())
@@ -244,7 +248,8 @@ void Loop::schedule_postponed_streams() {
     uv_async_send(&async_);
 }
 
-// Each stream gets an event of its own, as for a read, so that memory is freed and evicted between streams.
+// Resumes each stream in an event of its own, like a read, so that deferred deletions and evictions can free
+// memory between streams.
 void Loop::resume_postponed_streams() {
     while (StreamLink* const link = resumable_.front()) {
         link->leave_list();
@@ -269,8 +274,9 @@ void Loop::add_turn_end(TurnEnd& hook) {
     turn_ends_.push_back(&hook);
 }
 
-// Hooks run in libuv's prepare phase, which follows the timers and precedes the poll. In the check phase, a
-// timer's output would have to wait for that poll.
+// Runs the TurnEnd hooks. This happens in libuv's prepare phase, which follows the timers and precedes the
+// poll. If the hooks ran in the check phase, which follows the poll, output from a timer would have to wait
+// until the poll returns.
 void Loop::run_turn_ends() {
     const Event event(*this);
     for (std::size_t i = 0; i < turn_ends_.size(); ++i) {  // a hook may add hooks

@@ -39,7 +39,7 @@ class TcpStream::PeerWatch final : public Timer {
   private:
     static constexpr int kKeepaliveIdleSeconds = 5;
     static constexpr int kKeepaliveIntervalSeconds = 3;
-    // The kernel gives up later than PeerSilence does.
+    // The count is high, so that PeerSilence detects a vanished peer before the kernel gives up on it.
     static constexpr int kKeepaliveProbes = 30;
 
     void on_timeout(Instant) override {

@@ -13,11 +13,13 @@ struct Poll::Handle {
         auto* const self = static_cast<Handle*>(poll->data);
         const Loop::Event event(*self->loop);
         if (status < 0) {
-            // libuv stops the handle on POLLERR and reports EBADF, whatever the socket's error is.
+            // On POLLERR, libuv stops the handle and reports EBADF, whatever the socket's error is. Report
+            // the socket as ready, so that the handler's next read or write finds the real error.
             self->watched = 0;
             events = UV_READABLE | UV_WRITABLE;
         }
-        // The handle is freed in a later turn, also when a handler destroys the Poll.
+        // `self` stays valid even if the handler destroys the Poll, because the handle is freed only in a
+        // later turn.
         if ((events & (UV_READABLE | UV_DISCONNECT)) != 0 && self->handler != nullptr)
             self->handler->on_readable();
         if ((events & UV_WRITABLE) != 0 && self->handler != nullptr) self->handler->on_writable();

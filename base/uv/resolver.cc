@@ -56,8 +56,9 @@ ResolveError error_of(const std::string& name, int status) {
     return error_of(name, failure_of(status), ares_strerror(status));
 }
 
-// Checks the lengths of RFC 1035 section 2.3.4, and leaves the characters to the server. Versions of c-ares
-// report an invalid name differently: 1.34 blames the server.
+// Checks the length limits of RFC 1035 section 2.3.4, and leaves it to the DNS server to check the
+// characters. The check is done here because c-ares versions report an invalid name differently: 1.34 reports
+// a server failure.
 bool valid_name(const std::string& name) {
     if (name.empty() || name.size() > kDottedNameMax || name.find('\0') != std::string::npos) return false;
     std::size_t begin = 0;
@@ -188,7 +189,8 @@ class Resolver::Impl {
             mask |= ARES_OPT_DOMAINS;
         }
 #ifdef ARES_OPT_QUERY_CACHE
-        // The cache is on by default where it exists, and would outlive our own TTLs.
+        // Disable c-ares's query cache. It is on by default in versions that have it, and could return
+        // results whose TTL we consider expired.
         settings.qcache_max_ttl = 0;
         mask |= ARES_OPT_QUERY_CACHE;
 #endif
@@ -316,7 +318,8 @@ class Resolver::Impl {
         ready.swap(results_);
         for (std::function<void()>& result : ready) {
             result();
-            // close() or the destructor ran; the memory of *this lives until libuv's next turn.
+            // The callback may have closed or destroyed the Resolver. Reading closing_ is still safe, because
+            // this Impl lives until libuv's next turn.
             if (closing_) return;
         }
     }
@@ -380,7 +383,7 @@ class Resolver::Impl {
         }
         if (found == impl->polls_.end()) {
             auto poll = std::make_unique<Poll>(Poll{.handle = {}, .impl = impl, .socket = socket});
-            // Without a handle, the query times out, and that timeout is reported.
+            // If the socket cannot be polled, let the query time out. The caller then gets that error.
             if (uv_poll_init(impl->loop_, &poll->handle, socket) != 0) return;
             poll->handle.data = poll.get();
             found = impl->polls_.emplace(socket, poll.release()).first;

@@ -26,7 +26,8 @@ void block_rotation_signal() {
 }
 
 void release_rotation_signal() {
-    // An empty handler consumes a pending signal. Unlike SIG_IGN, a handler does not survive the exec.
+    // Install an empty handler before unblocking, so that a pending SIGUSR1 does not end the process. SIG_IGN
+    // would do that too, but unlike a handler, it would be inherited by the program that is executed next.
     const auto previous = std::signal(SIGUSR1, [](int) {});
     if (previous == SIG_IGN) std::signal(SIGUSR1, SIG_IGN);
     const sigset_t set = rotation_set();

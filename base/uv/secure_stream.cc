@@ -12,8 +12,9 @@ namespace outrider::uv {
 namespace {
 // The owner is told this long before the peer's certificate expires, so that a busy connection can drain.
 constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
-// A server closes a connection when the client's certificate expires. The client is told this much earlier,
-// so that it closes first and loses no request, even with some clock skew.
+// A server closes a connection when the client's certificate expires. On the client side, the owner is told
+// this long before our own certificate expires. It can then close first and lose no request, even with some
+// clock skew.
 constexpr std::chrono::microseconds kOwnExpiryNotice = std::chrono::seconds(3);
 // The expiry is checked this often, because the wall clock may be adjusted.
 constexpr std::chrono::microseconds kExpiryCheckInterval = std::chrono::minutes(1);
@@ -47,7 +48,7 @@ void TlsLoopState::run() {
         } else {
             next.handshake->resume();
         }
-        // The write batch may point into `plain`, which the next handshake overwrites.
+        // Flush now, because pending writes may point into `plain`, which the next handshake overwrites.
         loop_.flush();
     }
     posted_ = false;
@@ -146,7 +147,8 @@ int TcpStream::Secure::on_end(int error) {
 
 // ---- the handshake ----------------------------------------------------------------------------------------
 
-// A client competes for a handshake slot only once its first record is complete. Until then it has no TLS
+// Buffers a client's first record. Only a limited number of handshakes run at once (base/tls/admission.h),
+// and a client competes for one of those slots only once that record is complete. Until then it has no TLS
 // session, so a flood of single bytes cannot evict other handshakes.
 void TcpStream::Secure::collect_hello(std::string_view data) {
     constexpr std::size_t kRecordHead = 5;  // RFC 8446 section 5.1
@@ -175,7 +177,8 @@ void TcpStream::Secure::request_handshake_step(std::string_view data) {
 }
 
 void TcpStream::Secure::resume() {
-    // Under overload, the turn's budget would otherwise go to clients that have already disconnected.
+    // Skip a client that disconnected while it waited. Under overload, such clients would otherwise use up
+    // the time that each turn allows for handshakes.
     if (!session_ && stream_->peer_gone(/*fin_counts=*/true)) {
         stream_->notify_end(0);
         return;
@@ -199,8 +202,9 @@ void TcpStream::Secure::continue_handshake(std::string_view data) {
         return;
     }
 
-    // A server without certificates rejects a whole ClientHello at once unless it was made with the secret.
-    // Waiting for the rest of a partial one would let any client hold a slot, and lock out the sidecars.
+    // With Mode::kSecret, only a client that knows the secret may keep a handshake slot. A whole ClientHello
+    // proves or disproves that at once. Reject a partial one, because waiting for the rest would let any
+    // client hold a slot, and so lock out the sidecars.
     if (needs_whole_hello && !responded) {
         fail({tls::FailureKind::kProtocol, "the client's first record is not a whole ClientHello"});
         return;
@@ -275,7 +279,8 @@ void TcpStream::Secure::send_early_output() {
         stream_->loop_.notify_later(*stream_);
     }
 
-    // A shutdown during the handshake was postponed. shutdown_write() does nothing while the flag is set.
+    // Carry out a shutdown that was requested during the handshake. Clear the flag first, because
+    // shutdown_write() does nothing while it is set.
     if (stream_->shutdown_wanted_) {
         stream_->shutdown_wanted_ = false;
         stream_->shutdown_write();
@@ -328,13 +333,14 @@ void TcpStream::Secure::on_close(bool reset) {
     stream_->loop_.cancel(*this);
     const bool handshake_unfinished =
         handshaking() || (state_ == State::kAwaitingFirstByte && !tls::accepts_plain_text(options_.mode));
-    // A server closes an unfinished handshake only on a timeout. On the client side, the owner already knows
-    // why it closed the connection.
+    // If the server side closes an unfinished handshake without a write error, the cause is a timeout, so
+    // record that failure. The client side records none, because its owner already knows why it closed.
     constexpr tls::Failure kLate{tls::FailureKind::kTimeout, "the handshake timed out"};
     if (handshake_unfinished)
         abort_handshake(end_ == tls::End::kServer && stream_->write_error_ == 0 ? kLate : tls::Failure{});
 
-    // The owner reports a rejected key itself, because it may still succeed with another one.
+    // Do not log a rejected pre-shared key. The owner may still succeed with another key, and reports the
+    // failure itself otherwise.
     const bool key_rejected = end_ == tls::End::kClient && options_.mode == tls::Mode::kSecret &&
                               failure().kind == tls::FailureKind::kAlert;
     if (failure() && !key_rejected) loop_state_.log(failure(), peer_);

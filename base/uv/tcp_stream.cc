@@ -22,23 +22,26 @@
 namespace outrider::uv {
 namespace {
 
-// Measuring costs a system call, so up to this much output may be written without a measurement.
+// Measuring the socket's kernel memory costs a system call, so up to this much output may be written without
+// a new measurement.
 constexpr std::uint64_t kUnmeasuredOutputMax = 8 * 1024;
 
 // The kernel's buffers are measured again soon while they change, and rarely while they do not.
 constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
 constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 
-// The kernel grows a receive buffer to several megabytes, which fill up whenever the stream pauses. Only a
-// distant peer needs that much, so nearby peers get a fixed size. The kernel doubles the value of SO_RCVBUF,
-// and its default is 128 KiB.
+// A peer with a shorter round-trip time than this gets a receive buffer of a fixed size. Otherwise the kernel
+// grows the buffer to several megabytes, which fill up whenever the stream pauses, and which only a distant
+// peer needs. The kernel doubles each SO_RCVBUF value below; its default buffer is 128 KiB.
 constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
 
-// Every client can fill this buffer before the budget counts the input, so twice this size let a flood exceed
-// the memory limit. The price is that one upload carries less per round trip.
+// The SO_RCVBUF for a nearby client. Every client can fill its buffer before the memory budget counts the
+// input, and with twice this size, a flood exceeded the memory limit. The drawback of a small buffer is that
+// an upload carries less per round trip.
 constexpr int kNearClientBuffer = 64 * 1024;
 
-// A large response costs up to twice the CPU with this buffer.
+// The SO_RCVBUF after use_small_receive_buffer(). Receiving a large response through this buffer takes up to
+// twice as much CPU time.
 constexpr int kSmallBuffer = 16 * 1024;
 
 // Returns zeros if the kernel does not report the values.
@@ -59,8 +62,8 @@ struct TcpStream::QueuedWrite {
     char data[1];
 };
 
-// Holds the second address of "localhost". The output waits in this object until one address connects,
-// because libuv discards the writes of a socket that fails to connect.
+// A connection to "localhost" tries 127.0.0.1 first and then ::1, which is held here. The output also waits
+// here until one address connects, because libuv discards the writes of a socket that fails to connect.
 struct TcpStream::Fallback {
     std::optional<SocketAddress> address;  // empty once dialed
     std::string output;
@@ -107,9 +110,10 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     if (!copy) return copy.error();
     if (auto adopted = adopt(*copy); !adopted) return adopted;
 
-    // Unlock the receive buffer's size. The new owner speaks HTTP/2, whose windows already bound the input. A
-    // fixed buffer would stall all streams of a front proxy, and HAProxy 2.6 then opens streams out of order.
-    // This call fails before Linux 5.14.
+    // Let the kernel size the receive buffer again. The new owner speaks HTTP/2, whose flow control already
+    // bounds the input. A full fixed buffer would stall all streams from a proxy in front of Outrider, and
+    // HAProxy 2.6 then opens streams out of order. Before Linux 5.14, this call fails and the size stays
+    // fixed.
     const int no_locks = 0;
     ::setsockopt(*copy, SOL_SOCKET, SO_BUF_LOCK, &no_locks, sizeof no_locks);
     bytes_written_ = from.bytes_written_;
@@ -176,7 +180,7 @@ void TcpStream::on_dialled(int status) {
     uv_tcp_nodelay(&tcp_, 1);
     if (!small_receive_buffer_) fix_receive_buffer_if_near();
 
-    // While fallback_ is set, send_to_socket() would buffer the output again.
+    // Clear fallback_ first, because send_to_socket() would otherwise buffer the output again.
     const std::unique_ptr<Fallback> done = std::move(fallback_);
     if (done && !done->output.empty()) {
         queued_ -= done->output.size();
@@ -262,7 +266,8 @@ void TcpStream::poll_input(bool on) {
             if (!stream->may_read()) buffer->len = 0;
         },
         [](uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
-            // A hang-up also comes with an empty buffer, and must reach the owner.
+            // Ignore only the UV_ENOBUFS that the empty buffer above has caused. libuv also passes an empty
+            // buffer for a hang-up, which must reach the owner.
             if (size == UV_ENOBUFS && buffer->len == 0) return;
 
             // After a read that fills the buffer, libuv reads the same socket again.
@@ -273,13 +278,15 @@ void TcpStream::poll_input(bool on) {
         });
 }
 
-// libuv reads a socket up to 32 times in a row. An upstream's input is not limited here, because the limit on
-// its clients' requests also bounds the responses.
+// Returns false if this client connection has used up its share of the turn. libuv would otherwise read a
+// busy socket up to 32 times in a row. Connections to upstreams (is_client_) are exempt, because limiting the
+// requests already limits the responses.
 bool TcpStream::may_read() {
     const bool is_first_read = std::exchange(read_turn_, loop_.turn()) != loop_.turn();
     if (is_first_read || is_client_ || has_time_left()) return true;
 
-    // The input that stays in the socket can pile up over many short turns, which the loop does not measure.
+    // Measure the input that stays in the socket. It can pile up over many short turns, and the loop itself
+    // measures only during long turns.
     if (loop_.evict_) measure_unread_input();
     return false;
 }
@@ -306,8 +313,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
     if (size == 0 || stream->closing_) return;
     const Loop::Event event(stream->loop_);
     if (size > 0) {
-        // The owner may close or reuse the stream after an early response, unless blocked() is true. So
-        // deferred output is sent first, which makes blocked() accurate.
+        // Send this stream's deferred output first, so that blocked() is accurate. After an early response,
+        // the owner relies on blocked() to tell whether it may close or reuse the stream.
         if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
         // The tail of a large body is a smaller read, so the flag stays set down to a quarter of kRead.
         stream->receives_large_body_ =
@@ -322,8 +329,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
     }
 
     if (size == UV_EOF) {
-        // libuv also reports EOF for a hang-up after a partial read, and a reset is a hang-up. An until-close
-        // body would then look complete, so SO_ERROR is checked.
+        // Check SO_ERROR, because libuv may report a reset as EOF if it follows a partial read. A truncated
+        // body that is delimited by the connection's close would then look complete.
         int error = 0;
         socklen_t error_size = sizeof error;
         ::getsockopt(stream->fd(), SOL_SOCKET, SO_ERROR, &error, &error_size);
@@ -439,7 +446,8 @@ void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
     }
 
     const bool has_deadline = deadline_turn_ == loop_.turn();
-    // A second write in one turn is not deferred, so a stream that produces a lot learns of back-pressure.
+    // Defer only a stream's first write. A second one is sent at once, so that a stream with a lot of output
+    // finds out when the socket is full.
     if (may_defer_ && !has_deadline && bytes <= kDeferredMax && deferred_bytes_ == 0 && queued_ == 0) {
         defer(pieces, bytes);
         return;
@@ -552,7 +560,7 @@ void TcpStream::measure_unread_input() {
     const auto memory = socket_memory(fd());
     measured_at_ = bytes_written_;
     kernel_input_ = paused_ ? memory[SK_MEMINFO_RMEM_ALLOC] : 0;
-    // A Unix socket reports its output only in the second value.
+    // A Unix socket reports its output only in SK_MEMINFO_WMEM_ALLOC.
     kernel_output_ = std::max(memory[SK_MEMINFO_WMEM_QUEUED], memory[SK_MEMINFO_WMEM_ALLOC]);
     count_memory();
 
@@ -645,7 +653,8 @@ std::size_t TcpStream::read_limit_for_sink() const {
 }
 
 bool TcpStream::end_arrived() {
-    // Setting any deadline makes this turn's output bypass the outbox.
+    // Make this turn's output go out at once, while the result below is still current. Any deadline has that
+    // effect, because output with a deadline is never deferred.
     send_before(Instant::max());
     char byte = 0;
     const ssize_t got = ::recv(fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);

@@ -20,7 +20,7 @@ constexpr std::uint64_t kSectorBytes = 512;
 constexpr std::uint32_t kLengthMask = 0xffffff;
 constexpr unsigned kTypeShift = 24;
 
-// These are the offsets of the fields in a segment's header. The check covers all bytes before it.
+// These are the offsets of the fields in a segment's header. The checksum covers all bytes before it.
 constexpr std::size_t kVersionAt = 8;
 constexpr std::size_t kZeroAt = 12;
 constexpr std::size_t kLogIdAt = 16;
@@ -28,7 +28,7 @@ constexpr std::size_t kSegmentIdAt = 24;
 constexpr std::size_t kFirstIndexAt = 32;
 constexpr std::size_t kSegmentCheckAt = 40;
 
-// These are the offsets of the fields in a record's header, which begins with its own check.
+// These are the offsets of the fields in a record's header. The header's own checksum is at offset 0.
 constexpr std::size_t kTypeAndLengthAt = 4;
 constexpr std::size_t kOrdinalAt = 8;
 constexpr std::size_t kDurableAt = 12;
@@ -77,7 +77,7 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint3
     if (segment.substr(0, kMagic.size()) != kMagic)
         return Error{"the file is not a write-ahead log segment", Error::Code::kDamaged};
 
-    // The version is tested first, because another version may compute its check differently.
+    // Test the version first, because another version may compute its checksum differently.
     const auto version = load_little<std::uint32_t>(in + kVersionAt);
     if ((version < kFormatVersion || version > version_max) && !has_flipped_version(in, version_max)) {
         return Error{
@@ -100,8 +100,8 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint3
 std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Index first_index) {
     if (segment.size() < kSegmentHeaderBytes) return std::nullopt;
     const char* in = segment.data();
-    // Try both the stored checksum and a recomputed one, because either the checksum or the bytes that it
-    // covers may be intact.
+    // The header's checksum seeds the checksums of the records. Try both the stored value and a recomputed
+    // one: if the damage hit only the checksum, or only the bytes that it covers, one of the two is right.
     for (const std::uint64_t check : {load_little<std::uint64_t>(in + kSegmentCheckAt),
                                       std::uint64_t{XXH3_64bits(in, kSegmentCheckAt)}}) {
         const SegmentHeader header{.first_index = first_index, .check = check};
@@ -121,7 +121,7 @@ void encode(const SegmentHeader& segment, const RecordView& record, char* out) {
     const std::size_t total = record_bytes(record.payload.size());
     const std::size_t body = total - kRecordHeaderBytes;
     const std::uint64_t seed = seed_at(segment, record.offset);
-    // The last word is zeroed first. The payload then overwrites all of it but the padding.
+    // Zero the padding by zeroing the record's last word. The payload then overwrites the rest of that word.
     if (body != 0) std::memset(out + total - kRecordAlignment, 0, kRecordAlignment);
     if (!record.payload.empty())
         std::memcpy(out + kRecordHeaderBytes, record.payload.data(), record.payload.size());
@@ -176,7 +176,7 @@ RecordFault decode_record(const SegmentHeader& header, std::string_view segment,
     if (load_little<std::uint64_t>(in + kBodyCheckAt) !=
         XXH3_64bits_withSeed(in + kRecordHeaderBytes, total - kRecordHeaderBytes, seed))
         return RecordFault::kPayloadCheck;
-    // The check covers the padding too. Requiring zeros gives each record exactly one encoding.
+    // Require zero padding, even though the checksum matches, so that each record has exactly one encoding.
     for (std::size_t i = kRecordHeaderBytes + length; i < total; ++i) {
         if (in[i] != 0) return RecordFault::kPayloadCheck;
     }
@@ -202,7 +202,8 @@ std::optional<RecordView> find_next_record(const SegmentHeader& header, std::str
     for (std::uint64_t at = suspect + kRecordAlignment; at + kRecordHeaderBytes <= segment.size();
          at += kRecordAlignment) {
         const auto found = load_little<std::uint32_t>(segment.data() + at + kOrdinalAt);
-        // The skipped records must fit into the skipped bytes.
+        // Rule out an implausible ordinal cheaply: the records that it implies were skipped must fit into the
+        // skipped bytes.
         if (found < ordinal || found - ordinal > (at - suspect) / kRecordHeaderBytes) continue;
         RecordView record;
         if (decode_record(header, segment, at, found, record) == RecordFault::kNone) return record;
@@ -214,8 +215,8 @@ bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault faul
     if (fault == RecordFault::kHeaderCut || fault == RecordFault::kPayloadCut) return true;
     const std::uint32_t length =
         load_little<std::uint32_t>(segment.data() + offset + kTypeAndLengthAt) & kLengthMask;
-    // Exclude the payload's last word. It is often zero anyway, so a sector that contains only that word is
-    // not evidence of a torn write.
+    // A torn write leaves a sector of zeros, so look for one in the record. Exclude the payload's last word,
+    // which is often zero anyway: a sector that contains only that word is not evidence of a torn write.
     const std::uint64_t end =
         offset +
         (fault == RecordFault::kPayloadCheck ? record_bytes(length) - kRecordAlignment : kRecordHeaderBytes);

@@ -178,8 +178,8 @@ class PosixFiles final : public FileSystem {
             return {.lock = nullptr, .error = {}, .holder = holder_of(fd)};
         }
 
-        // The process id is only for holder_of(). A failed write is ignored, so that a log can open on
-        // a full disk.
+        // Record the process id, which is used only in the error message that another process prints. Ignore
+        // a failed write, so that a log can be opened on a full disk.
         const std::string id = std::to_string(::getpid());
         if (::ftruncate(fd.get(), 0) != 0 || ::pwrite(fd.get(), id.data(), id.size(), 0) < 0) errno = 0;
         return {.lock = std::make_unique<PosixLock>(std::move(fd)), .error = {}, .holder = {}};

@@ -41,8 +41,9 @@ std::uint32_t SegmentReader::skip_damage() {
         ordinal_ += records_at_most(segment_.substr(offset_));
         segment_ = segment_.substr(0, offset_);
     }
-    // A damaged segment is never truncated, and a new segment is started after it. Later reads will then
-    // count a torn tail as damage, so this read must do the same.
+    // Treat this segment as no longer the last. A damaged segment is never truncated; a new segment is
+    // started after it. The next open() will therefore count a torn tail here as damage, and this read must
+    // agree.
     last_ = false;
     return ordinal_ - before;
 }

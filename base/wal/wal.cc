@@ -60,7 +60,8 @@ File::Count Wal::write_and_preallocate(File& file, std::uint64_t offset, std::st
         at += n;
     }
 
-    // One call writes everything unless the disk is full. The zeros are optional, so they are not retried.
+    // One call writes everything unless the disk is full. After a short write, retry only `bytes`, because
+    // the zeros that preallocate space are optional.
     File::Count total = file.write_at(offset, pieces);
     while (total.bytes < bytes.size() && !total.error) {
         const std::array<std::string_view, 1> rest{bytes.substr(total.bytes)};
@@ -90,8 +91,8 @@ Result<Index> Wal::append(std::span<const Record> records) {
         if (auto rotated = rotate(); !rotated) return rotated.error();
     }
 
-    // The records are encoded into one buffer. For small records, that copy costs less than
-    // three iovecs each.
+    // Encode all records into one buffer. For small records, the copy costs less than passing the header,
+    // payload and padding of each as separate iovecs.
     encoded_.resize(total);
     char* out = encoded_.data();
     auto ordinal = static_cast<std::uint32_t>(next_index_.value - header_.first_index.value);
@@ -224,8 +225,8 @@ Result<void> Wal::release(Index before) {
         } else if (const IoError failure = files_.remove(file)) {
             return error("delete", file, failure);
         }
-        // Each deletion is synced alone. Otherwise a crash could keep an older segment and lose a newer one,
-        // which leaves a gap.
+        // Sync each deletion separately. Otherwise, after a crash, a newer segment could be gone while an
+        // older one still exists, which would leave a gap in the log.
         if (const IoError failure = files_.sync_directory(directory_))
             return fail("sync", directory_, failure);
         segments_.pop_front();

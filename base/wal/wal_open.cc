@@ -35,8 +35,8 @@ Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& dir
     const std::string lock_path = fmt::format("{}/{}", directory, kLockName);
     FileSystem::Locked locked = files.lock(
         lock_path, options.read_only ? FileSystem::OpenMode::kRead : FileSystem::OpenMode::kCreate);
-    // The lock file may be missing from a copy of a log. Reading is then safe, because a writer would have
-    // created that file.
+    // A read-only open tolerates a lock file that cannot be opened, as in a copy of a log that lacks the
+    // file. A running writer would have created the file, so reading without it is safe.
     if (locked.error && !options.read_only) return log->error("lock", lock_path, locked.error);
     if (!locked.error && !locked.lock)
         return Error{fmt::format("write-ahead log: {} is in use by {}; two processes must not share a log",
@@ -180,7 +180,8 @@ void Wal::note_damage(Segment& segment, std::uint64_t offset, std::uint64_t reco
     recovery_.damaged.back().reaches_end = true;
 }
 
-// Truncates a torn tail and makes the delivered records durable. wal.h ("Errors") explains the rewrite.
+// Truncates a torn tail, and makes the records that were read durable. Records that are not proven to be
+// durable are written again before the sync; wal.h ("Errors") explains why.
 Result<void> Wal::recover_end(const SegmentReader::Step& end, const Buffer& buffer) {
     Segment& active = segments_.back();
     const std::string name = path(active.first_index);

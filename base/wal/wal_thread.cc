@@ -107,7 +107,8 @@ void WalThread::commit(std::vector<Item>& items, std::size_t begin, std::size_t 
     for (std::size_t i = begin; i < end; ++i) {
         if (items[i].on_done) items[i].on_done(first);
         if (first) first = *first + items[i].batch.size();
-        // This frees the batch and the callback. Assigning an empty item would keep the payloads' buffer.
+        // Move the item into a local variable to free the batch and the callback now. Assigning an empty item
+        // instead would keep the payloads' buffer allocated.
         const Item committed = std::move(items[i]);
     }
 }

@@ -24,7 +24,8 @@ namespace check_command {
 
 using Level = CheckResult::Level;
 
-// An election after a crash takes a whole Lease, which is 15 s by default.
+// How long findings that may be temporary are rechecked. This covers an election after a crash, which takes
+// the whole duration of a Lease: 15 s by default.
 constexpr Duration kAskAgainFor = std::chrono::seconds(20);
 constexpr Duration kAskAgainAfter = std::chrono::seconds(2);
 constexpr std::size_t kPodsAtOnce = 8;

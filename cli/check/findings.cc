@@ -116,9 +116,10 @@ const Json& store_of(const Json& overview, const Json& route) {
     return null;
 }
 
-// Groups the pods by the databases that they use. A restored dump has the same store identity as the
-// original, but a different name or server. Addresses cannot be compared, because a connection pooler has its
-// own. A pod is left out if its database is down.
+// Groups the pods by the PostgreSQL databases that they use, identified by name and server start time. The
+// store identity is not enough, because a restored dump has the same identity as the original. Addresses do
+// not work either, because one database may be reached both directly and through a connection pooler. A pod
+// is left out if its database is down.
 PodsByValue pods_by_databases(const std::vector<const AskedPod*>& pods) {
     PodsByValue out;
     for (const AskedPod* pod : pods) {
@@ -207,15 +208,16 @@ void Checks::check_pod(const AskedPod& pod) {
         const std::string what = name + ": " + text_of(at(alert, "what"));
         const std::string action = text_of(at(alert, "action"));
         if (row.id.empty()) {
-            // The alert may mean that requests can be executed twice, even if none is failing.
+            // Treat an unknown alert as a finding, even if no request is failing. It might mean that requests
+            // can be executed twice.
             add("alert", kFinding, what,
                 "This release does not know that alert. Run `outrider check` from the same release as the "
                 "pod.");
         } else if (check == AlertRow::Check::kIfLasting) {
             add_brief_finding("alert", what, "Fix the cause that this pod's alert describes.");
         } else if (check == AlertRow::Check::kFinding) {
-            // Report these immediately instead of asking again, because some of them clear after a quiet
-            // minute although their cause remains.
+            // Report these alerts immediately instead of rechecking them. Some of them clear after a quiet
+            // minute even though their cause remains.
             add("alert", kFinding, what, action);
         } else if (check == AlertRow::Check::kNote) {
             add("alert", kNote, what, action);
@@ -298,7 +300,8 @@ void Checks::check_stores() {
         add("store", kOk, "the pods share one key store: " + first);
     }
 
-    // A rollout may add a route with a namespace of its own.
+    // During a rollout, the pods may have different sets of namespaces, because a new route may bring its
+    // own. But one route with two namespaces is always a finding.
     const bool moves_keys =
         std::ranges::any_of(namespaces_by_route, [](const auto& route) { return route.second.size() > 1; });
     if (by_namespaces.size() > 1 || moves_keys) {
@@ -407,7 +410,8 @@ bool is_live_pod_of(const Json& workload, const Json& pod) {
     const Json& phase = at(pod, "status", "phase");
     if (metadata.contains("deletionTimestamp") || phase == "Succeeded" || phase == "Failed") return false;
 
-    // The selector may also match the pods of a canary or a Job.
+    // Check the pod's owner as well as its labels, because the selector may also match the pods of a canary
+    // or a Job.
     const std::string hash = text_of(at(metadata, "labels", "pod-template-hash"));
     const std::string owner = name_of(workload) + (hash.empty() ? "" : "-" + hash);
     const Json& owners = at(metadata, "ownerReferences");

@@ -27,7 +27,7 @@ http::Fetch start_http_call(uv::Loop& loop, const config::HostPort& address, htt
                 error.code = Error::Code::kSecretRefused;
             done(std::move(error));
         } else if (!is_expected(result.head)) {
-            // This reason completes the message "no outrider responds at ADDRESS".
+            // Callers append this reason to a message such as "cannot reach Outrider at ADDRESS".
             done(Error{"a different web server responded"});
         } else {
             done(HttpResponse{result.head.status, std::move(result.body)});

@@ -33,7 +33,7 @@ Result<void> create_secret_file(const std::string& path, const std::string& secr
     if (file < 0) return errno_error(context, errno);
 
     const std::string line = secret + "\n";
-    // A short write means a full disk, but does not set errno.
+    // Preset errno, because a short write means that the disk is full but does not set errno.
     errno = ENOSPC;
     const bool durable = ::write(file, line.data(), line.size()) == std::ssize(line) && ::fsync(file) == 0;
     const int cause = errno;

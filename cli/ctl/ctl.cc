@@ -24,8 +24,9 @@ std::string_view without_scheme(std::string_view endpoint) {
     return endpoint;
 }
 
-// Some sidecars keep their gossip key in OUTRIDER_KEY. The variable is therefore used only if it names a
-// file, so that an error message never quotes a gossip key.
+// Takes the private key's path from OUTRIDER_KEY, but only if the value names an existing file. Some sidecars
+// keep their gossip key in a variable of that name, and an error message about a missing file must never
+// quote that secret.
 tls::Files with_key_from_environment(tls::Files files) {
     const std::optional<std::string> path = config::process_environment()("OUTRIDER_KEY");
     std::error_code ignored;

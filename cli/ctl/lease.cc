@@ -55,7 +55,8 @@ void add_revoke(CLI::App& lease, const CtlOptionsPtr& options) {
     });
 }
 
-// Renews the lease every third of its TTL, until Ctrl-C or until the lease is gone. LeaseKeeper decides when.
+// Renews the lease every third of its TTL, until Ctrl-C or until the lease is gone. client::LeaseKeeper
+// computes the time of each renewal.
 class KeepAliveRun {
   public:
     KeepAliveRun(CtlRun& run, std::int64_t id, bool once)

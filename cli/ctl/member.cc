@@ -91,8 +91,9 @@ void add_member_add(CLI::App& member, const CtlOptionsPtr& options) {
             request.add_peerurls(peer_url(peer));
         request.set_islearner(arguments->learner);
 
-        // The write cannot be retried. If no node is up yet, this read waits for one, so that the client has
-        // chosen its control plane before it writes.
+        // Read the member list first, because the write that adds the member cannot be retried. If no node is
+        // up yet, the read waits for one. The client has then settled on a control plane before it sends the
+        // write.
         run.execute(v3::MemberListRequest(), [&run, request](const v3::MemberListResponse&) {
             run.show(request, [](const v3::MemberAddResponse& response) {
                 return "member " + hex_id(response.member().id()) + " added\n" + table_of(response.members());

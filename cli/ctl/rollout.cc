@@ -159,9 +159,9 @@ class RolloutRun final : private Timer {
     bool ended_ = false;
 };
 
-// Tells `done` whether the sidecars' registrations and reports can be read; an undo also works without them.
-// The control plane has just responded, so if all attempts fail, forged registrations or reports have
-// probably made the response too large.
+// Tells `done` whether the sidecars' registrations and reports can be read. If they cannot, an undo proceeds
+// without them. The control plane has just responded to another read, so if all attempts fail, the likely
+// cause is forged registrations or reports that make the response too large.
 void probe_sidecars(CtlRun& run, const rollout::Keys& keys, int attempts,
                     std::function<void(bool readable)> done) {
     store::TxnRequest txn;
@@ -185,8 +185,8 @@ int run_rollout(RolloutArguments& arguments) {
         arguments.plan.reads_sidecars = readable;
         rollout_run.emplace(run, arguments);
     };
-    // A lease retries forever and reports no reason, so a read first checks that the control plane is
-    // reachable.
+    // Start with a read, to fail with a clear error if the control plane is unreachable. Requesting the lease
+    // would only retry forever, without reporting why.
     return run.run([&] {
         read_view(run, keys, {rollout::get(keys.current())}, [&](const rollout::View&) {
             if (arguments.undo_request) {
@@ -214,8 +214,8 @@ int apply_file(RolloutArguments& arguments) {
     return run_rollout(arguments);
 }
 
-// An undo may suggest another command. Returns the options that this command must repeat to reach the same
-// control plane and service. None of them is a secret.
+// An undo may print a follow-up command for the user to run. Returns the options that the follow-up needs to
+// reach the same control plane and service. None of them is a secret.
 std::string options_to_repeat(const CLI::App& undo) {
     std::string out;
     for (const CLI::App* app = &undo; app != nullptr; app = app->get_parent()) {
@@ -248,7 +248,7 @@ int write_key_pair(const std::string& path) {
     return 0;
 }
 
-// The message does not quote `path`, which may be the key itself by mistake.
+// The error message does not quote `path`, because the user may have passed the key itself by mistake.
 std::string read_private_key(const std::string& path) {
     const Result<std::string> text = config::read_file(path);
     std::string key = text ? text->substr(0, text->find_first_of("\r\n")) : "";
@@ -336,7 +336,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--without", plan.without, "Do not wait for these sidecars")
             ->delimiter(',')
             ->allow_extra_args(false);
-        // Messages and docs call a guardrail (config/safety_checks.h) a "safety check".
+        // config/safety_checks.h describes these checks.
         one->add_option("--allow", plan.allow, "Allow the config version to fail this safety check")
             ->delimiter(',')
             ->allow_extra_args(false)

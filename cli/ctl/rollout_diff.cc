@@ -46,7 +46,8 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
     }
     print_diff_lines(run, "diff", changes, changes_max);
 
-    // If a change involves a variable, only the sidecars know whether the value really changes.
+    // If a change involves a ${VARIABLE}, only the sidecars know whether the value really changes. In that
+    // case, only warn about failed safety checks, and do not block the rollout here.
     const bool certain = std::none_of(changes.begin(), changes.end(), [](const std::string& line) {
         return line.find("${") != std::string::npos;
     });

@@ -18,8 +18,8 @@ int read_version(const std::string& path, const std::string& service, config::Ve
 // `done`. If the control plane does not respond, the run fails instead. `plan` and `version` must outlive the
 // run.
 //
-// A guardrail is a protection that a config version may remove only with --allow. If `version` certainly
-// loses one that the plan does not allow, the function stores the reason in plan.objection.
+// A safety check guards a protection that a config version may remove only with --allow. If `version` is
+// certain to fail a check that the plan does not allow, the function stores the reason in plan.objection.
 void print_diff(CtlRun& run, rollout::Plan& plan, const config::VersionText& version, std::size_t changes_max,
                 std::function<void()> done);
 

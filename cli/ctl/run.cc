@@ -26,7 +26,8 @@ client::ClientOptions client_options(const CtlOptions& options) {
     return out;
 }
 
-// etcd's API identifies this error by its text, which does not say what is too large.
+// The text of this error is fixed by etcd's API, and does not say what is too large. So ctl appends the
+// limits.
 const std::string kTooLarge = "etcdserver: request is too large";
 constexpr const char* kLimits = " (Outrider's limits are 16 KiB per key and 1.5 MiB per request)";
 
@@ -65,7 +66,8 @@ void CtlRun::finish(int code) {
         loop_.stop();
         return;
     }
-    // An unclosed session stays on the server for an hour. The result is already known, so the wait is short.
+    // Close the session, which would otherwise stay on the server for an hour. Wait only briefly, because the
+    // command's result is already known.
     client_->close_session([this] { loop_.stop(); });
     loop_.after(kCloseTimeout, [this] { loop_.stop(); });
 }

@@ -49,7 +49,7 @@ class CtlRun {
     }
 
     // Makes a call like execute(), prints the result, and finishes. `text_of` turns the response into text
-    // for a person. With --json, the response itself is printed.
+    // for the user. With --json, the response itself is printed.
     template <typename Request, typename TextOf>
     void show(const Request& request, TextOf text_of) {
         execute(request, [this, text_of](const typename client::Rpc<Request>::Response& response) {

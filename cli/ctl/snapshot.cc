@@ -152,7 +152,8 @@ Download download(const std::string& endpoint, const std::string& name, const Sn
     return {};
 }
 
-// Returns the ID of the control plane that other commands would follow, or 0 if no endpoint tells its ID.
+// The endpoints may belong to different control planes by mistake. Returns the ID of the one that other ctl
+// commands would choose, or 0 if there is no choice to make or no endpoint reports an ID.
 Result<std::uint64_t> cluster_to_save(const CtlOptions& options, const SnapshotSave& save) {
     if (save.endpoints.size() == 1 || !save.data.empty()) return std::uint64_t{0};
 
@@ -161,7 +162,8 @@ Result<std::uint64_t> cluster_to_save(const CtlOptions& options, const SnapshotS
         run.client().call(v3::StatusRequest(), run.call_options(), [&](const auto&) { run.finish(); });
     });
 
-    // --stale is meant for a control plane without a leader, which a foreign node would outvote.
+    // With --stale, refuse to choose between different IDs. That option is meant for a control plane that has
+    // no leader, and client::ClusterChoice could then prefer a node of another control plane that has one.
     const client::ClusterChoice& choice = run.client().cluster_choice();
     if (choice.ids_differ() && (choice.followed() == 0 || save.stale)) {
         return Error{
@@ -197,8 +199,9 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
         "reads from a running node, and may miss its latest writes."};
 }
 
-// Returns the file to write: `named`, or its target if it is a symbolic link. Only a regular file is
-// replaced, and only with `force`; a rename would otherwise overwrite a device, a pipe or a link.
+// Returns the file to write: `named`, or its target if it is a symbolic link. An existing file is accepted
+// only with `force`, and only if it is a regular file, because the final rename would also replace a device
+// or a pipe.
 Result<std::string> target_of(const std::string& named, bool force) {
     namespace fs = std::filesystem;
     if (named == "-") return Error{"cannot write a backup to standard output; specify a file name"};

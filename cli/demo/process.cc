@@ -53,7 +53,8 @@ Process::Process(std::filesystem::path directory, Launch launch)
 
 void Process::start() {
     require(!pid_, "a process is started only while it does not run");
-    // Other threads may hold the allocator's lock, so all allocations precede the fork.
+    // Allocate everything before the fork. Another thread may hold the allocator's lock at the fork, in which
+    // case an allocation in the child would deadlock.
     std::vector<std::string> words = launch_.arguments;
     words.insert(words.begin(), "outrider");
     std::vector<std::string> environment = environment_with(launch_.variables);
@@ -65,7 +66,7 @@ void Process::start() {
     const pid_t pid = ::fork();
     if (pid < 0) throw ScenarioFailure{.reason = errno_error("cannot start a process", errno).message};
     if (pid == 0) {
-        // Only the demo gets the terminal's Ctrl-C.
+        // Give the child its own process group, so that the terminal's Ctrl-C reaches only the demo.
         ::setpgid(0, 0);
         ::prctl(PR_SET_PDEATHSIG, SIGKILL);
         if (::getppid() != parent) ::_exit(kCannotExecute);

@@ -28,7 +28,7 @@ struct Launch {
 
 class Process {
   public:
-    // The child runs in `folder`, and writes its output to NAME.log in that directory.
+    // The child runs in `directory`, and writes its output to NAME.log there.
     Process(std::filesystem::path directory, Launch launch);
     ~Process() { kill(); }
     Process(const Process&) = delete;

@@ -1,5 +1,5 @@
-// Shows that payments share calls, and that reads share pipelined connections. Two sidecars get the same
-// load, and only one sidecar has the two features.
+// Shows that batching merges payments into fewer upstream calls, and that pipelining lets reads share
+// connections. Two sidecars get the same load, and only one of them has these features.
 #include <algorithm>
 
 #include "cli/demo/examples.h"
@@ -10,7 +10,8 @@ namespace {
 
 constexpr std::size_t kCrowdClients = 50;
 constexpr std::size_t kCrowdRequests = 500;
-// The ledger serves 16 requests of a connection at once.
+// The ledger serves up to 16 pipelined requests per connection at once, so these clients need only a few
+// connections.
 constexpr std::size_t kReadClients = 32;
 constexpr std::size_t kReadRequests = 1000;
 // After this many reads, the sidecar compares pipelined with pooled connections (proxy::PipelineSpeed).

@@ -14,8 +14,8 @@ namespace outrider::cli::tour {
 namespace {
 
 constexpr std::size_t kMembers = 3;
-// These payments take 3 s. If the first leader died much sooner, the group would wait for a second lease
-// period, as it does at startup.
+// Sending these payments takes 3 s, which is deliberate. If the first leader died much sooner after its
+// election, the group would wait for an extra lease period, as it does at startup.
 constexpr std::size_t kPaymentsPerLeader = 150;
 constexpr const char* kJournal = "journal";
 
@@ -101,8 +101,8 @@ void kill_with_write_in_flight(Stage& stage, const Member& leader) {
     stage.wait_for("the leader to send the late write", [&] {
         return metric(leader.sidecar.admin_port, R"(outrider_upstream_in_flight{cluster="app")") > 0;
     });
-    // The attempt may still be connecting. The sidecar has one worker, which sends the payment before it
-    // answers this request with 404.
+    // The sidecar may still be connecting to the ledger, so wait for one more response before the kill. The
+    // sidecar has a single worker, which sends the payment before it answers this request with 404.
     ask(leader.sidecar.port, {.path = "/no-route"});
     leader.sidecar.process.kill();
 }

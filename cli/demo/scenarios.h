@@ -1,5 +1,5 @@
-// Declares the scenarios of the tour; each has a file scene_NAME.cc. A scenario prints what it measured, and
-// throws ScenarioFailure unless those numbers show that the feature works.
+// Declares the scenarios of the tour; each has a file scenario_NAME.cc. A scenario prints what it measured,
+// and throws ScenarioFailure unless those numbers show that the feature works.
 #pragma once
 
 #include "cli/demo/demo.h"

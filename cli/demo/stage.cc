@@ -21,8 +21,8 @@ std::size_t observed_by(const Ledger& ledger, const char* counter) {
     return json::parse_document(response.body).at("observed").at(counter).get<std::size_t>();
 }
 
-// A bound TCP socket that does not listen refuses connections. With SO_REUSEADDR, a server can still listen
-// on the same port.
+// Reserves a port by binding a socket to it. A TCP socket that is bound but does not listen refuses
+// connections, and SO_REUSEADDR still lets the intended server listen on the port.
 std::optional<int> bound_socket(int type, Port port) {
     const int fd = ::socket(AF_INET, type | SOCK_CLOEXEC, 0);
     if (fd < 0) return std::nullopt;
@@ -82,7 +82,7 @@ Port Stage::reserve_port(Port wanted) {
         const std::optional<int> fd = bound_socket(SOCK_STREAM, attempt == 0 ? wanted : Port{0});
         if (!fd) continue;
         const Port port = uv::local_address(*fd).port();
-        // Elections and gossip use UDP.
+        // The port must be free for UDP too, which elections and gossip use.
         if (!reserving_sockets_.contains(port) && is_free_for_udp(port)) {
             reserving_sockets_[port] = *fd;
             return port;

@@ -53,7 +53,7 @@ class Stage {
 
     const std::filesystem::path& directory() const { return directory_; }
 
-    // Writes a file into folder(), and returns the file's absolute path.
+    // Writes a file into directory(), and returns the file's absolute path.
     std::string write_file(const std::string& name, const std::string& text) const;
 
     // Returns the wanted port if that is free, or else another one. The kernel assigns the TCP port to no

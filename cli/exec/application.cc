@@ -28,7 +28,8 @@ namespace outrider::cli {
 
 namespace {
 
-// A platform may send SIGKILL five seconds after its stop signal, and the service needs some of that time.
+// How long requests in flight may delay the stop signal to the service. A platform may send SIGKILL five
+// seconds after its own stop signal, and the service needs part of that time to exit.
 constexpr Duration kRequestGrace = std::chrono::seconds(3);
 // Processes that outlive the service's first process are killed after this time.
 constexpr Duration kOrphanGrace = std::chrono::seconds(10);
@@ -108,7 +109,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         }
     }
 
-    // The server's own handlers never see the signals that take_signals() has blocked.
+    // Runs the sidecar. Signals still arrive through signals_: take_signals() has blocked them, so the
+    // server's own signal handlers never run for them.
     void serve() {
         proxy::Server server(options_.config_name, options_.config_text);
         // The server now leaves the timing of each drain to this class.
@@ -214,8 +216,9 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
 
     Duration drain_timeout() const { return server_->snapshot().settings.drain.timeout; }
 
-    // Waits longer for requests with idempotency keys. A client can retry any other request, but interrupting
-    // one of these leaves its key with an unknown outcome.
+    // Returns true while the service's stop signal should wait for requests in flight. It waits longer for
+    // requests with idempotency keys. A client can retry any other request, but interrupting one with a key
+    // leaves that key with an unknown outcome.
     bool awaits_requests(Instant now) const {
         const bool awaits_keys = stop_was_requested_ && server_->has_keyed_requests();
         return now - stop_began_ < (awaits_keys ? drain_timeout() : std::min(kRequestGrace, drain_timeout()));
@@ -233,15 +236,16 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         if (!program_.first_process_exited() || orphans_may_serve || orphans_have_deadline_) return;
         orphans_have_deadline_ = true;
         program_.set_kill_at(now + kOrphanGrace);
-        // The background jobs of a shell ignore SIGINT.
+        // Follow up with SIGTERM, because the remaining processes may be a shell's background jobs, which
+        // ignore SIGINT.
         if (stop_signal_ == SIGINT) program_.terminate(SIGTERM);
     }
 
     void signal_application() {
-        // Heroku and systemd signal every process, and a second signal makes many services drop their
-        // requests. In that case the service's parent process (supervisor.h) has received a signal too. But
-        // `pkill -f outrider` reaches that parent without reaching the service, so the service counts as
-        // signaled only if it has also closed its port.
+        // Avoid signaling the service twice, because a second signal makes many services drop their requests.
+        // Heroku and systemd signal every process, including the service and its supervisor (supervisor.h).
+        // However, `pkill -f outrider` reaches the supervisor but not the service. So assume that the service
+        // has been signaled only if the supervisor got a signal and the service has also closed its port.
         if (booted_ && program_.signalled_from_outside() && !has_listener(options_.address).value_or(true)) {
             log_info("{} has already received the signal and closed its port", name());
         } else if (stop_signal_ == SIGINT) {
@@ -260,8 +264,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         server_->begin_drain(may_call ? proxy::Drain::Scope::kInbound : proxy::Drain::Scope::kAll);
         if (gone_at_) {
             server_->fail_queued_requests();
-            // Slow clients may still read their last responses. After a crash, they must not delay the
-            // restart.
+            // Give slow clients time to read their last responses. If the service crashed, keep that time
+            // short, so that they do not delay the restart.
             const Duration grace = stop_was_requested_ ? drain_timeout() : kRequestGrace;
             if (now >= *gone_at_ + grace) {
                 server_->shutdown_now();

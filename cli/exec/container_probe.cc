@@ -15,7 +15,8 @@ bool ContainerProbe::poll() {
     if (now >= timeout_at_) kill_command();
     if (now < due_at_ || command_pid_ != 0 || request_.in_flight()) return passes_;
 
-    // A failing probe is repeated each second, because all requests of the group wait meanwhile.
+    // Repeat a failing probe every second instead of at its configured interval, because the group's requests
+    // wait until the probe passes.
     due_at_ = now + (passes_ ? check_.interval : std::chrono::seconds(1));
     timeout_at_ = now + check_.timeout;
     if (!check_.command.empty()) {

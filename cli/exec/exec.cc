@@ -40,7 +40,8 @@ std::uint64_t random_wrapper_id() {
     return std::uniform_int_distribution<std::uint64_t>(1)(device);
 }
 
-// Explains a response to the wrapper's report that contains no order.
+// The wrapper sends reports to its sidecar, which normally responds with an order (leadership::Wrapper).
+// Returns an error message for a response that is not an order.
 std::string refusal_text(const std::string& address, const http::FetchResult& result) {
     const auto json = json::parse_document(result.body);
     const auto detail = json.find("detail");
@@ -81,8 +82,9 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         loop_.run();
         if (exit_code_ != 0 || !killed_program_) return exit_code_;
 
-        // When a whole group is stopped, the lease can run out before this wrapper gets its own SIGTERM.
-        // Exiting with 0 would then hide that the program had no time to save.
+        // The program was killed earlier. That can happen when all members of a group are stopped together,
+        // and the lease runs out before this wrapper gets its own SIGTERM. Exiting with 0 would hide that the
+        // program had no time to save its data.
         const int code = kExitSignalBase + SIGKILL;
         say(fmt::format(
             "exiting with code {}, because {} had to be killed earlier and may have lost unsaved data", code,
@@ -212,8 +214,9 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             return;
         }
         say_state(refusal_text(address, result));
-        // A refusal is fatal only before the first order. After that, the sidecar may have restarted with a
-        // wrong config file, which its operator can still correct.
+        // Exit on a refusal only if the sidecar has never sent an order. A later refusal may come from a
+        // sidecar that restarted with a wrong config file, so keep trying until its operator corrects the
+        // file.
         if (!got_order_ && result.head.status < 500) {
             exit_code_ = 1;
             core_.leave();

@@ -43,7 +43,8 @@ void Program::terminate(int number) {
 
 void Program::kill() {
     if (supervisor_ == 0) return;
-    // The supervisor also kills the program at its deadline, but the supervisor may be frozen.
+    // Kill the processes from here instead of relying on the supervisor's deadline, because the supervisor
+    // may be frozen.
     if (const auto all = descendants_of(supervisor_); all && !all->empty()) {
         shared_.killed = true;
         signal_groups(*all, SIGKILL);

@@ -26,8 +26,9 @@ namespace {
 constexpr Duration kSupervisorWaitMax = std::chrono::milliseconds(50);
 
 // Makes the kernel kill the caller's process group when the supervisor ends, even if the wrapper dies too.
-// Only the supervisor keeps this pipe open. When one end closes, the kernel signals the owner of the other
-// end, which is the process group (fcntl(2)).
+// With O_ASYNC, closing one end of a pipe sends a signal to the owner of the other end (fcntl(2)). Here the
+// owner is the process group, and the signal is SIGKILL. Only the supervisor keeps the pipe open, so it
+// closes when the supervisor exits.
 void kill_group_on_close(const std::array<int, 2>& pipe) {
     for (const int fd : pipe) {
         ::fcntl(fd, F_SETOWN, -::getpid());
@@ -36,8 +37,8 @@ void kill_group_on_close(const std::array<int, 2>& pipe) {
     }
 }
 
-// Replaces stdin by /dev/null if the wrapper is a background job. Job control does not reach another session,
-// so the program would otherwise take the shell's input.
+// Replaces stdin with /dev/null if the wrapper is a background job. The program runs in another session,
+// where the shell's job control cannot stop it from reading the terminal and taking the shell's input.
 void leave_input_to_foreground() {
     const pid_t foreground = ::tcgetpgrp(STDIN_FILENO);
     if (foreground > 0 && foreground != ::getpgrp())
@@ -54,7 +55,8 @@ pid_t fork_program(Supervision& shared, const Launch& launch) {
     std::array<int, 2> pipe{};
     if (::pipe2(pipe.data(), O_CLOEXEC) != 0) return -1;
     const pid_t pid = ::fork();
-    // Both processes set the group, so that it exists whichever runs first.
+    // Both the parent and the child call setpgid(), so that the group exists no matter which of them runs
+    // first.
     if (pid >= 0) ::setpgid(pid, pid);
     if (pid != 0) return pid;
 
@@ -66,7 +68,8 @@ pid_t fork_program(Supervision& shared, const Launch& launch) {
     ::_exit(kExitNotFound);
 }
 
-// Reaps the children that have ended, and sets `first` to 0 if it is one. Returns false if no child is left.
+// Reaps the children that have ended. Sets `first` to 0 if the program's first process is among them. Returns
+// false if no child is left.
 bool reap_program(Supervision& shared, pid_t& first) {
     for (;;) {
         int status = 0;
@@ -78,10 +81,10 @@ bool reap_program(Supervision& shared, pid_t& first) {
     }
 }
 
-// Signals the first process or, once it has exited, each orphan. `signalled` records which processes have
-// received the signal. Worker processes are not signaled, because they would lose their tasks, and their
-// server stops them gracefully. Orphans are signaled, because a shell or npm exits without passing the signal
-// on.
+// Signals the program's first process. Once that process has exited, signals each process that it left
+// behind, because a shell or npm exits without passing the signal on. Other descendants, such as a server's
+// workers, are not signaled: they would lose their tasks, and their server stops them gracefully. `signalled`
+// records the recipients, so that each gets the signal only once.
 void signal_program(int number, pid_t first, std::set<pid_t>& signalled) {
     const auto signal_once = [&](pid_t pid) {
         const bool is_new = signalled.insert(pid).second;
@@ -110,14 +113,16 @@ void on_supervisor_signal(Supervision& shared, int number, bool from_wrapper, pi
 void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset_t& signals) {
     bool exit_reported = false;
     std::set<pid_t> signalled;
-    // A stop request or a new orphan always comes with a signal, so /proc is not read after a plain timeout.
+    // signal_program() reads /proc, so call it only after a signal has woken this loop, and not after a
+    // timeout. That is enough, because a stop request and a new orphan both come with a signal.
     bool woken_by_signal = true;
     while (reap_program(shared, first)) {
         const bool has_wrapper = ::getppid() == wrapper;
         const Duration left = shared.kill_at.load() - uv::read_boot_clock();
         if (!has_wrapper || left <= Duration(0)) shared.killed = true;
         if (shared.killed) {
-            // The first process's group is killed at once, because reading /proc is slow on a large machine.
+            // Kill the first process's group before looking for other descendants, because reading /proc is
+            // slow on a large machine.
             if (first != 0) ::kill(-first, SIGKILL);
             if (const auto all = descendants_of(::getpid())) signal_groups(*all, SIGKILL);
         } else if (shared.stop_signal != 0) {

@@ -31,14 +31,16 @@ std::string sole_container(const Json& pod) {
     return text_of(at(at(pod, "containers").front(), "name"));
 }
 
-// autoscaling/v1 keeps the fields of later versions in annotations, which a change of version would lose.
+// Returns true if an autoscaling/v1 object stores fields of later API versions in its annotations. Converting
+// such an object to autoscaling/v2 would lose those fields.
 bool has_fields_in_annotations(const Json& autoscaler) {
     const Json& annotations = at(autoscaler, "metadata", "annotations");
     return annotations.contains("autoscaling.alpha.kubernetes.io/metrics") ||
            annotations.contains("autoscaling.alpha.kubernetes.io/behavior");
 }
 
-// Writes out the metric that an autoscaler without `metrics` implies. Only autoscaling/v2 has that field.
+// An autoscaler without `metrics` implicitly scales on CPU utilization. Makes that metric explicit, and
+// converts the object to autoscaling/v2, because autoscaling/v1 has no `metrics` field.
 void write_implied_metric(Json& autoscaler) {
     Json percent = at(autoscaler, "spec", "targetCPUUtilizationPercentage");
     if (percent.is_null()) percent = kDefaultCpuPercent;
@@ -51,7 +53,7 @@ void write_implied_metric(Json& autoscaler) {
     autoscaler.erase("status");
 }
 
-// Returns the autoscaler with each metric for the CPU or memory of a whole pod narrowed to `container`.
+// Returns a copy of the autoscaler in which each pod-wide CPU or memory metric measures only `container`.
 Json narrowed_autoscaler(Json autoscaler, const std::string& container) {
     if (at(autoscaler, "kind") == "ScaledObject") {
         if (!at(autoscaler, "spec", "triggers").is_array()) return autoscaler;
@@ -88,7 +90,8 @@ void fit_autoscaler(const Workload& workload, Manifest& autoscaler) {
     workload.note(title + " now measures container " + container + " only");
 }
 
-// A pod without resource requests is skipped, because an autoscaler needs them to compute utilization.
+// Tells the user that the workload may have an autoscaler that is not in the input. A pod without resource
+// requests is skipped, because an autoscaler cannot compute its utilization.
 void mention_unseen_autoscaler(const Workload& workload) {
     if (workload.is_job() || workload.kind() == "DaemonSet" || !workload.earlier_sidecar().is_null()) return;
     if (pod_amounts(workload.pod(), limit_ranges_beside(workload.input(), workload.object())).empty()) return;
@@ -96,7 +99,7 @@ void mention_unseen_autoscaler(const Workload& workload) {
     const std::string advice =
         "if the workload has an autoscaler, add it to the input; without metrics of type ContainerResource, "
         "it includes the sidecar in its metrics and may remove busy pods";
-    // A manifest omits `replicas` where an autoscaler sets that field.
+    // A missing `replicas` suggests that an autoscaler sets that field, so use a warning instead of a note.
     if (at(workload.object(), "spec", "replicas").is_null()) {
         workload.warn(advice);
     } else {

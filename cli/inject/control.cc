@@ -12,7 +12,8 @@
 namespace outrider::cli {
 namespace {
 
-// The chart fixes these values. Its StatefulSet, its headless Service and the Secret share one name.
+// These values must match the Helm chart in deploy/helm/outrider-control. The chart's StatefulSet, its
+// headless Service and the Secret share one name.
 constexpr const char* kControlName = "outrider-control";
 constexpr int kControlNodes = 3;
 constexpr std::uint16_t kControlPort = 2379;
@@ -22,8 +23,9 @@ constexpr const char* kStateVolume = "outrider-state";
 constexpr const char* kStateDirectory = "/var/lib/outrider-state";
 constexpr std::uint16_t kDnsPort = 53;
 
-// Returns a name that suits a label's value, and also a Service's name after "-outrider-gossip" is appended.
-// A workload's name may be too long for that, contain dots, or begin with a digit.
+// Returns a name that is valid as a label value, and also as a Service name once "-outrider-gossip" is
+// appended. A workload's name is replaced with a digest if it is too long, contains dots, or begins with a
+// digit.
 std::string short_dns_label(const std::string& name) {
     constexpr std::size_t kLengthMax = 47;
     const bool fits = is_namespace_name(name) && name.size() <= kLengthMax && ascii_letter(name.front());
@@ -62,19 +64,21 @@ void add_control_variables(const Workload& workload, const InjectPlan& plan, Jso
     set_from_secret("OUTRIDER_ROLLOUT_PUBLIC_KEY", "rollout-public-key");
     set_from_secret("OUTRIDER_GOSSIP_SECRET", "gossip-secret");
 
-    // Each pool has a key of its own. With one key, two pools would merge when a pod of one gets the former
-    // address of a pod of the other. NetworkPolicies would then make live members look dead.
+    // Give each gossip pool (the sidecars of one service) its own key. With a shared key, two pools would
+    // merge when a pod in one pool gets an address that a pod in the other used to have. NetworkPolicies
+    // block gossip between the pools, so live members would then look dead.
     set_value("OUTRIDER_GOSSIP_POOL_KEY",
               "$(OUTRIDER_GOSSIP_SECRET).$(POD_NAMESPACE)." + gossip_pool(workload, plan));
 
-    // `outrider ctl` reads these two. A user-supplied config file may give the service another name.
+    // `outrider ctl` reads these two variables. Omit OUTRIDER_SERVICE with a user-supplied config file, which
+    // may give the service another name.
     set_value("OUTRIDER_ENDPOINTS", fmt::to_string(fmt::join(control_nodes(plan), ",")));
     if (!plan.custom_config)
         set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
 }
 
-// The volume keeps the current version while a crashed sidecar restarts. It is in memory, because the cluster
-// autoscaler does not evict a pod that has an emptyDir on the disk.
+// The volume preserves the current config version while a crashed sidecar restarts. It is in memory, because
+// an emptyDir on disk would keep the cluster autoscaler from evicting the pod.
 void add_state_volume(Json& pod) {
     if (named(at(pod, "volumes"), kStateVolume).is_null())
         named_entry(pod["volumes"], kStateVolume)["emptyDir"] = {{"medium", "Memory"}, {"sizeLimit", "16Mi"}};
@@ -88,7 +92,8 @@ void add_state_volume(Json& pod) {
 void add_gossip_service(Workload& workload, const InjectPlan& plan) {
     Json& spec = workload.add("v1", "Service", plan.gossip_service)["spec"];
     spec["clusterIP"] = "None";
-    // A sidecar whose service is down still knows the config version.
+    // Include pods that are not ready, because a sidecar whose service is down can still pass on the config
+    // version.
     spec["publishNotReadyAddresses"] = true;
     spec["selector"] = {{kGossipLabel, gossip_pool(workload, plan)}};
     named_entry(spec["ports"], "gossip")["port"] = plan.gossip_port;
@@ -136,8 +141,8 @@ std::string control_namespace(const Workload& workload, const InjectOptions& opt
 }
 
 std::string control_settings(const InjectPlan& plan) {
-    // After a restart of the control plane, DNS may still return the old addresses of all nodes. The
-    // Service's address does not change.
+    // Also list the API Service, whose address does not change. After a restart of the control plane, DNS may
+    // still return the old addresses of all the individual nodes.
     std::vector<std::string> endpoints = control_nodes(plan);
     endpoints.push_back(fmt::format("{}-api.{}.svc:{}", kControlName, plan.control, kControlPort));
 

@@ -68,13 +68,13 @@ void merge_routes(std::vector<Value>& routes, const std::vector<Value>& changes)
         unchanged.erase(own);
     }
 
-    // Without a `match`, the route `app` would hide each route after it.
+    // Move the route `app` to the end if it has no `match`, because it would shadow every route after it.
     std::stable_partition(routes.begin(), routes.end(), [](const Value& route) {
         return table_name(route) != "app" || config::member_named(route, "match") != nullptr;
     });
 
-    // The other routes that inject generates are for metrics scrapes. They go before any more general route,
-    // which would send the scrapes to the leader.
+    // Insert the generated routes that the user did not change. `app` goes last. The others are for metrics
+    // scrapes, and go before any more general route, which would send the scrapes to the leader.
     for (Value& own : unchanged) {
         const auto is_more_general = [&own](const Value& route) {
             return forwards(route) && covers_paths(route, own) && !covers_paths(own, route);
@@ -173,8 +173,8 @@ std::string document_text(const Value& root) {
 // Maps the positions of the merged file to those of the user's file.
 using Origins = std::map<Position, Position>;
 
-// `change` is the user's part of `merged`. Where the user wrote nothing, it is an empty table at the position
-// of the enclosing value.
+// Records the origin of each position in `merged`. `change` is the corresponding value in the user's file. If
+// the user wrote no such value, `change` is an empty table that has the position of the enclosing value.
 void find_origins(const Value& merged, const Value& change, Origins& origins) {
     origins[merged.at] = change.at;
     Value absent;
@@ -186,7 +186,8 @@ void find_origins(const Value& merged, const Value& change, Origins& origins) {
         find_origins(member.value, found ? same->value : absent, origins);
     }
 
-    // The merge keeps the order of elements that have the same name, or none.
+    // Pair the array elements by name. Elements that share a name, or have none, are paired in order, because
+    // the merge does not reorder them.
     std::multimap<std::string, const Value*> unmatched;
     for (const Value& element : change.elements)
         unmatched.emplace(table_name(element), &element);
@@ -204,7 +205,8 @@ void find_origins(const Value& merged, const Value& change, Origins& origins) {
     }
 }
 
-// A reason may refer to a second place, as in "route 'all' (line 7) comes first".
+// Translates a line number inside a diagnostic's text, as in "route 'all' (line 7) comes first", to the line
+// in the user's file.
 void translate_line(std::string& reason, const Origins& origins) {
     constexpr std::string_view kLine = "line ";
     const std::size_t begin = reason.rfind(kLine);
@@ -223,7 +225,8 @@ void translate_line(std::string& reason, const Origins& origins) {
 }  // namespace
 
 Result<std::string> canonical_changes(std::string_view text, const std::string& name) {
-    // A pod's annotations are limited to 256 KiB, and they contain the changes twice.
+    // A pod's annotations are limited to 256 KiB. They hold the changes twice: once alone, and once as part
+    // of the merged file.
     constexpr std::size_t kChangesMax = std::size_t{100} << 10;
     if (text.size() > kChangesMax)
         return Error{name + ": the file is larger than 100 KiB; use --config-map instead"};
@@ -251,7 +254,7 @@ void point_at_changes(std::vector<config::Diagnostic>& diagnostics, std::string_
     config::Diagnostics none("");
     config::Value own = config::parse_document(changes, none);
     own.at = {};
-    // With this first entry, each position has an entry at or before it.
+    // The initial entry ensures that the lookup below finds an entry at or before every position.
     file_changes::Origins origins{{config::Position{}, config::Position{}}};
     file_changes::find_origins(config::parse_document(merged, none), own, origins);
 

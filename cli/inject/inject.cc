@@ -147,8 +147,8 @@ class Injector {
         return {};
     }
 
-    // inject never adds a Secret, but those in the input must pass through, because Helm installs only the
-    // output.
+    // Reminds the user that the output contains the input's Secrets. inject never adds a Secret, but it
+    // cannot drop one either, because Helm installs only what inject prints.
     void mention_secrets() {
         for (const Manifest& manifest : all_) {
             const Json& object = manifest.wanted;
@@ -199,8 +199,9 @@ class Injector {
         ++injected_;
     }
 
-    // With --service, all workloads in a namespace share their idempotency keys, so each must share a
-    // Kubernetes Service with the first.
+    // With --service, all workloads in a namespace share their idempotency keys, which is right only if they
+    // are the same application. So refuse a workload that is behind Kubernetes Services, but shares none of
+    // them with the first such workload.
     void refuse_second_application(const Workload& workload, const std::string& space) {
         std::vector<const Json*> own;
         for (const Manifest* service : workload.services())
@@ -276,7 +277,8 @@ Result<Injected> inject_files(const std::vector<InputFile>& files, const InjectO
     std::string text;
     std::vector<std::size_t> starts;
     for (const InputFile& file : files) {
-        // The first file needs the marker too: kubectl reads all of a text as JSON if it begins with a brace.
+        // Put "---" before the first file too. If the output began with a brace, kubectl would read all of it
+        // as JSON.
         if (several) text += text.empty() || text.ends_with('\n') ? "---\n" : "\n---\n";
         starts.push_back(text.size());
         text += file.text.substr(several ? byte_order_mark_size(file.text) : 0);

@@ -18,7 +18,7 @@ constexpr std::uint16_t kApiServerPorts[] = {443, 6443};
 constexpr std::uint16_t kKeyStorePorts[] = {6379, 6380, 5432, 6432};
 
 bool matches_pods(const Json& selector, const Workload& workload) {
-    // A selector with the sidecar's label comes from an earlier injection.
+    // Ignore a selector that has the sidecar's label, because an earlier injection wrote it.
     return at(selector, "matchLabels", kSidecarLabel).is_null() &&
            label_selector_matches(selector, workload.labels());
 }
@@ -38,8 +38,8 @@ Json own_labels(const Workload& workload) {
     return labels;
 }
 
-// Narrows a peer or a policy's spec to the workload's sidecars, because other pods may use the same port
-// number.
+// Restricts the podSelector of `peer` to this workload's pods that have a sidecar, because other pods may use
+// the same port number for something else. `peer` is an entry of a rule's `from` or `to`, or a policy's spec.
 Json only_sidecars(const Workload& workload, Json peer = {}) {
     Json& labels = peer["podSelector"]["matchLabels"];
     if (own_labels(workload).is_object()) labels.update(own_labels(workload));
@@ -83,9 +83,11 @@ Json missing_ports(const Workload& workload, const InjectPlan& plan, const Json&
     const bool by_moved_name = admitted_up_to(rule, plan.application_port(), plan.port_name) != 0;
     if (!plan.inbound || plan.application_port() == 0 || (!admits_application(rule, plan) && !by_moved_name))
         return ports;
-    // A name is not enough, because some network plugins ignore the port names of init containers.
+    // Add the sidecar's port by number even if the rule admits it by name. The sidecar is an init container,
+    // and some network plugins ignore the port names of init containers.
     if (admitted_up_to(rule, plan.port) == 0) ports.push_back({{"port", plan.port}});
-    // Clients of a headless Service still use the original port, whose name moves to the sidecar.
+    // Clients of a headless Service still connect to the original port. A rule that admitted that port by
+    // name no longer does once the name has moved to the sidecar, so add its number.
     const auto is_headless = [](const Manifest* one) {
         return at(*one->given, "spec", "clusterIP") == "None";
     };
@@ -107,8 +109,8 @@ Json sidecars_among_peers(const Workload& workload, const Json& policy, const Js
     return peers;
 }
 
-// Returns whether a peer's ipBlock may cover the private addresses of pods. A block with exceptions usually
-// stands for the internet.
+// Returns whether a peer's ipBlock may cover the private addresses of pods. A block with an `except` list is
+// assumed not to, because it usually stands for the internet.
 bool may_contain_pods(const Json& peer) {
     const std::string block = text_of(at(peer, "ipBlock", "cidr"));
     const auto prefixes = {"0.", "10.", "100.", "172.", "192.168.", "::", "fc", "fd"};
@@ -162,8 +164,8 @@ void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& pol
     }
 }
 
-// The input contains neither the API server's address nor the key store's, so any rule for one of their usual
-// ports is accepted.
+// Refuses the injection if the egress `rules` would keep the sidecars from reaching the API server or the key
+// store. The input contains neither address, so any plausible rule for one of their usual ports is accepted.
 void check_own_calls(const Workload& workload, const InjectPlan& plan, const Json& rules) {
     const auto admits = [&](std::span<const std::uint16_t> ports, bool may_be_pod) {
         return std::ranges::any_of(rules, [&](const Json& rule) {
@@ -187,8 +189,9 @@ void check_own_calls(const Workload& workload, const InjectPlan& plan, const Jso
                               "the store's port and for DNS");
 }
 
-// Unlike the service account, this policy must be deleted along with its manifest. Otherwise it would keep
-// the pods isolated after the user has deleted the other policies.
+// Adds the policy NAME-outrider. It does not use add_lasting(), as the service account does, because it must
+// be deleted when it is removed from the manifests. Otherwise it would keep the pods isolated after the user
+// has deleted the other policies.
 void add_own_policy(Workload& workload, const Json& spec) {
     Json& policy =
         workload.add("networking.k8s.io/v1", "NetworkPolicy", name_of(workload.object()) + "-outrider");

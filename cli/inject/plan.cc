@@ -70,8 +70,9 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
         fmt::format("Secret {0} has no key named url; specify the key with --keys-secret {0}/KEY", name)};
 }
 
-// Returns the name under which the workload lists its exactly-once paths. If the old name were ignored,
-// injecting a manifest from 0.9 again would silently remove its exactly-once routes.
+// Returns the name of the annotation in which the workload lists its exactly-once paths. The deprecated name
+// must still be read. Otherwise, injecting a manifest from 0.9 again would silently remove its exactly-once
+// routes.
 const char* exactly_once_annotation(const Workload& workload) {
     const Json& old_value = at(workload.annotations(), kDeprecatedExactlyOnceAnnotation);
     if (old_value.is_null()) return kExactlyOnceAnnotation;
@@ -122,15 +123,17 @@ InjectPlan earlier_options(const Workload& workload) {
     return plan;
 }
 
-// The workload's annotation takes precedence, because an option applies to a whole directory. For the same
-// reason, --no-keys does not remove the store from a workload that has one.
+// Chooses the key store. The workload's annotation takes precedence over --keys-secret, because a
+// command-line option applies to every workload in the input. For the same reason, --no-keys does not remove
+// the store from a workload that already has one.
 void choose_keys(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     std::string choice = workload.annotation(kKeysAnnotation);
     if (choice.empty()) choice = text_of(at(workload.object(), "metadata", "annotations", kKeysAnnotation));
     if (choice.empty() && options.keys_secret != "none") choice = options.keys_secret;
     plan.no_keys = choice == "none" || options.keys_secret == "none" || options.no_keys;
     if (choice == "none") {
-        // A user-supplied config file may still need the variable.
+        // Keep the Secret for a user-supplied config file, which may still refer to the variable with the
+        // store's URL.
         if (plan.custom_config || plan.keys_secret.empty()) return;
         workload.warn("its key store is removed, so a request that is sent twice will be executed twice");
         plan.keys_secret.clear();
@@ -165,8 +168,8 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
         plan.keys_key, plan.keys_secret));
 }
 
-// The annotation takes precedence, because a directory may also contain workloads whose handlers do not call
-// outrider.mark().
+// The workload's annotation takes precedence over --exactly-once. That option applies to every workload in
+// the input, including any whose handlers do not call outrider.mark().
 void choose_exactly_once(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const char* const name = exactly_once_annotation(workload);
     const std::string annotation = workload.annotation(name);
@@ -224,7 +227,8 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
     plan.service_is_option = !options.service.empty();
     plan.service = plan.service_is_option ? options.service : workload.annotation(kServiceAnnotation);
 
-    // --leader never turns a cold standby into a hot one, because then several programs would run.
+    // --leader never turns a cold standby into a hot one, because the program would then run in every
+    // replica.
     if (options.leader && !plan.standby) plan.standby = config::Standby::kHot;
     if (options.exec) plan.standby = config::Standby::kCold;
     if (plan.standby) plan.lease = lease_name(workload);
@@ -283,7 +287,7 @@ InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
             if (route->listener != listener.name || route == previous) continue;
             previous = route;
 
-            // The last route is the most general one.
+            // A later match overwrites an earlier one, because the last route is the most general.
             if (cluster->endpoints.size() == 1 &&
                 config::is_local_destination(cluster->endpoints.front().host))
                 path.application = cluster->endpoints.front();
@@ -312,8 +316,8 @@ void refuse_collisions(const Workload& workload, const InjectPlan& plan) {
         check(*plan.settings->admin.status_listen, "[admin] status_listen", "choose another port");
 }
 
-// Takes the ports from the user-supplied config file. An error explains why the file's contents are not
-// known.
+// Updates the plan with the ports in the user-supplied config file. Returns an error if the file is not in
+// the input or fails to load.
 Result<void> follow_custom_config(const Workload& workload, InjectPlan& plan) {
     if (plan.file.empty()) return Error{"is not in the input"};
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
@@ -447,8 +451,9 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
     throw InjectRefusal{"with --config-file, the sidecar's config would be invalid: " + why};
 }
 
-// The earlier sidecar keeps its image unless --image is given, and a release before 1.0 would reject the new
-// spelling at startup. If the earlier file has that spelling too, the tag is not one of those releases.
+// Refuses a config with on_unknown = "exactly-once" if the sidecar would keep a 0.x image, which rejects that
+// value at startup. The image of an earlier injection is kept unless --image is given. If the earlier config
+// already has the value, the image evidently accepts it, whatever its tag says.
 void refuse_old_image(const Workload& workload, const InjectPlan& plan) {
     const auto has_new_spelling = [](const std::string& file) {
         return file.find("\"exactly-once\"") != std::string::npos;
@@ -458,7 +463,8 @@ void refuse_old_image(const Workload& workload, const InjectPlan& plan) {
         return;
 
     const std::string image = text_of(at(workload.earlier_sidecar(), "image"));
-    // A registry's port comes before the last slash, and a digest never begins with "0.".
+    // Look for a tag that begins with "0.". Searching after the last slash skips a registry's port, and a
+    // digest never begins with "0.".
     if (image.find(":0.", image.rfind('/') + 1) == std::string::npos) return;
     throw InjectRefusal{
         fmt::format("the sidecar's image {} does not understand on_unknown = \"exactly-once\", and "
@@ -498,15 +504,15 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
             "port"};
 }
 
-// Returns shell commands that name the service's port in the cluster. A patch makes kubectl the owner of the
-// name, and a server-side apply, as in Helm 4, refuses to change a field with another owner. The last command
-// therefore restores the earlier list of owners.
+// Returns shell commands that give the service's port a name in the live workload. `kubectl patch` makes
+// kubectl the owner of that field (in managedFields), and a later server-side apply, as in Helm 4, would
+// refuse to change it. The last command therefore restores the earlier list of owners.
 std::string commands_that_name_port(const Workload& workload, const InjectPlan& plan,
                                     const std::string& name) {
     const Json port = {{"containerPort", plan.application_port()}, {"name", name}};
     Json container = {{"name", at(plan.container(), "name")}, {"ports", Json::array({port})}};
     Json patch = {{"spec", {{"template", {{"spec", {{"containers", Json::array({container})}}}}}}}};
-    // A custom resource takes no strategic merge patch.
+    // A Rollout is a custom resource, which does not support strategic merge patches, so use a JSON patch.
     if (workload.kind() == "Rollout") {
         container = plan.container();
         declared_port(container, plan.application_port())["name"] = name;
@@ -544,7 +550,9 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
     if (!earlier.empty()) return earlier;
 
     std::string name = port_name(plan.application_port(), plan.containers);
-    // The running pods need to share a port name with the sidecars only if a Service must change its target.
+    // If a Service targets the port by number, it must be switched to a name that both the running pods and
+    // the sidecars have. Otherwise the sidecar's port may be named "outrider", provided that a Service
+    // already targets that name, or that running pods have no port name to take over.
     const bool needs_no_common_name = !targets_number && (targets_sidecar || (name.empty() && !is_new));
     if (name == kStatusPortName || needs_no_common_name) return "outrider";
     if (const std::uint16_t first = port_number(name, plan.containers);

@@ -33,7 +33,8 @@ void erase_named(Json& list, const char* name) {
                   [name](const Json& item) { return at(item, "name") == name; });
 }
 
-// The port for requests comes first, because its name varies.
+// Lists the port for requests first. Its name varies, so earlier_port() finds it by position in a later
+// injection.
 Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
     const Json& given = at(workload.earlier_sidecar(), "ports");
     Json ports = Json::array();
@@ -82,8 +83,9 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     for (const char* key : {"readinessProbe", "livenessProbe"})
         sidecar[key]["httpGet"]["port"] = plan.probe_port;
 
-    // Version 0.8 injected an HTTP startup probe. If another tool wrote it to the cluster, `kubectl apply`
-    // removes it only for an explicit null, and the API server rejects a probe with two actions.
+    // Version 0.8 injected an HTTP startup probe, which must be removed because the API server rejects a
+    // probe with two actions. For an object from a live cluster, set the field to null instead of omitting
+    // it: `kubectl apply` does not remove an omitted field that another tool wrote.
     const bool is_live = !at(workload.object(), "metadata", "resourceVersion").is_null();
     if (is_live && at(workload.earlier_sidecar(), "startupProbe", "httpGet").is_object())
         sidecar["startupProbe"]["httpGet"] = nullptr;
@@ -97,8 +99,9 @@ void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Jso
     set("OUTRIDER_PORT", std::to_string(plan.port));
     set("OUTRIDER_PROBE_PORT", std::to_string(plan.probe_port));
 
-    // The sidecar checks the service's protocol with a GET. If the probe has custom headers, the service may
-    // drop a request without them, so the check is turned off. The probe already proves the protocol.
+    // The sidecar checks the service's protocol by sending a GET to the probe's path. Turn that check off if
+    // the probe has custom headers, because the service may drop a request that lacks them. The probe itself
+    // already proves that the service speaks HTTP.
     if (const Json& probe = http_probe_of(plan.application_port(), plan.containers); !probe.is_null())
         set("OUTRIDER_CHECK_PATH",
             probe.contains("path") && at(probe, "httpHeaders").empty() ? text_of(probe["path"]) : "off");
@@ -106,7 +109,8 @@ void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Jso
     if (plan.standby) set("OUTRIDER_POD_SUFFIXES", std::to_string(pod_suffixes(workload)));
     if (plan.upstream && workload.annotation(kUpstreamAnnotation).empty())
         set("UPSTREAM", config::to_string(*plan.upstream));
-    // A user-supplied config file may change, or be outside the input, so the sidecar checks its guard.
+    // inject cannot rely on a user-supplied config file, which may change later or be missing from the input.
+    // This variable makes the sidecar itself check that a route has a leader_guard for the group.
     if (plan.standby && plan.custom_config) set("OUTRIDER_GUARD", plan.lease);
 }
 
@@ -195,7 +199,8 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
 void release_port_name(const std::string& name, Json& container) {
     const Json number = at(named(at(container, "ports"), name), "containerPort");
     if (number.is_null()) return;
-    // The port needs another name, because `kubectl apply` would not remove a name that it has not written.
+    // Rename the port instead of removing its name, because `kubectl apply` would not remove a name that
+    // another tool wrote.
     for (Json& port : container["ports"]) {
         if (at(port, "name") == name) port["name"] = fmt::format("app-{}", number_of(number));
     }
@@ -212,8 +217,8 @@ void release_port_name(const std::string& name, Json& container) {
         use_number(hook);
 }
 
-// The sidecar always mounts its own token, because a service account that is not in the input might not mount
-// one.
+// Mounts a service account token into the sidecar explicitly. The service account may be missing from the
+// input, so inject cannot tell whether it mounts a token automatically.
 void mount_token(Json& pod) {
     const char* const path = "/var/run/secrets/kubernetes.io/serviceaccount";
     Json& mounts = named_entry(pod["initContainers"], "outrider")["volumeMounts"];
@@ -228,8 +233,8 @@ void mount_token(Json& pod) {
                      {{"downwardAPI", file_of_field("namespace", "metadata.namespace")}}});
 }
 
-// Returns the pod's service account. It replaces `default`, which other pods in the namespace share and which
-// therefore must not be granted permissions.
+// Returns the pod's service account. A pod that uses `default` is switched to the account `own`, because
+// permissions for `default` would also go to other pods in the namespace.
 std::string choose_account(Workload& workload, const std::string& own) {
     Json& pod = workload.wanted_template()["spec"];
     std::string account = text_of(at(pod, "serviceAccountName"));
@@ -243,8 +248,9 @@ std::string choose_account(Workload& workload, const std::string& own) {
             "calls the API server, also set `automountServiceAccountToken: true` in the pod");
     }
     if (account != own) return account;
-    // The API server copies each of the two fields into the other. `kubectl apply` of the original manifests
-    // removes only the fields that it has written.
+    // Also set `serviceAccount`, the deprecated alias of serviceAccountName. The API server fills in each of
+    // the two fields from the other. If inject wrote only one, applying the original manifests would remove
+    // only that one, and the API server would restore it from its alias.
     pod["serviceAccount"] = own;
     const Manifest* const shared = workload.beside("ServiceAccount", "default");
     const Json pull_secrets = shared != nullptr ? at(*shared->given, "imagePullSecrets") : Json();
@@ -298,8 +304,8 @@ void change_pod(Workload& workload, const InjectPlan& plan) {
     pass_keys_secret(workload, plan, pod_template["spec"]);
     if (plan.cold()) wrap_application(workload, plan);
 
-    // With --new, a patch may have given the port this name in the cluster, but not in the manifest. The port
-    // gets the name here too, so that the loop below replaces it.
+    // With --new, the user may have named the port with `kubectl patch`, so that the name exists in the
+    // cluster but not in the manifest. Add the name here too, so that the loop below renames the port.
     if (workload.earlier_sidecar().is_null() && plan.port_name != "outrider" &&
         port_name(plan.application_port(), plan.containers).empty())
         declared_port(pod_template["spec"]["containers"][plan.application], plan.application_port())["name"] =

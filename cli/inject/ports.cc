@@ -112,7 +112,8 @@ std::vector<std::string> descriptions_of_port(const Workload& workload, const In
         const std::uint16_t target = port_number(target_of(*port), plan.containers);
         if ((target != 0 && target == plan.application_port()) || target_of(*port) == plan.port_name ||
             leads_to_sidecar(port)) {
-            // Istio's users name the protocol in the name of the Service's port.
+            // Without appProtocol, use the name of the Service's port, which by Istio's convention states the
+            // protocol.
             const std::string protocol = app_protocol(*port);
             all.push_back(protocol.empty() ? text_of(at(*port, "name")) : protocol);
         }
@@ -158,11 +159,11 @@ struct PortEvidence {
     }
 };
 
-// Judges a port that has no probe by its appProtocol, its names and its number.
+// Guesses whether a port without a probe uses TLS, from its appProtocol, its names and its number.
 bool looks_like_tls(const PortEvidence& port) {
     if (!port.protocol.empty()) return says_tls(port.protocol);
-    // A load balancer that terminates TLS sends the Service's `http` and `https` ports to the same plaintext
-    // port.
+    // A port that is also called `http` is plain text, whatever its other names. A load balancer that
+    // terminates TLS sends both the Service's `http` and `https` ports to it.
     if (contains(port.names, "http")) return false;
     return contains(kUsualTlsPorts, port.number) || std::ranges::any_of(port.names, says_tls);
 }
@@ -209,8 +210,8 @@ std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& 
     const bool follows_services = std::ranges::any_of(all, &PortEvidence::served) &&
                                   std::ranges::none_of(service_ports(workload), is_sidecars);
 
-    // The other ports of a database or broker mostly serve its peers, so they are candidates only if they are
-    // declared as HTTP or served on port 80.
+    // If a container has a database or broker port, its other ports mostly serve replication or clustering.
+    // They are candidates only if they are declared as HTTP, or if a Service exposes them on port 80.
     std::set<std::optional<std::size_t>> databases;
     for (const PortEvidence& port : all) {
         if (port.is_database()) databases.insert({port.container, std::nullopt});
@@ -238,7 +239,7 @@ config::HostPort on_loopback(std::uint16_t port) {
 std::optional<config::HostPort> earlier_upstream(const Workload& workload, const InjectPlan& plan) {
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), "UPSTREAM");
     if (const auto address = config::parse_endpoint(text_of(at(variable, "value")))) return *address;
-    // Without the annotation, the config files from earlier versions use this default address.
+    // Config files from earlier releases default to this address if the pod has no upstream annotation.
     if (plan.custom_config && !variable.is_null()) return config::HostPort{"127.0.0.1", kFallbackPort};
     return std::nullopt;
 }
@@ -325,8 +326,8 @@ bool speaks_h2c(const Workload& workload, const InjectPlan& plan) {
 }
 
 bool speaks_tls(const Workload& workload, const InjectPlan& plan) {
-    // Only a probe counts once the user or an earlier injection has chosen the port. A name or number is a
-    // weaker hint than that choice.
+    // Once the user or an earlier injection has chosen the port, only an HTTPS probe counts as evidence of
+    // TLS. The port's name or number is too weak a hint to override that choice.
     const bool settled =
         !workload.annotation(kUpstreamAnnotation).empty() || !workload.earlier_sidecar().is_null();
     return std::ranges::any_of(evidence_of_ports(workload, plan.containers), [&](const PortEvidence& port) {
@@ -415,7 +416,8 @@ std::set<std::uint16_t> ports_in_use(const Workload& workload, const InjectPlan&
         for (const char* key : kProbeKeys)
             used.insert(as_port(at(network_action(at(container, key)), "port")));
     }
-    // A user-supplied config file may listen on a port that only a Service mentions.
+    // Count the Services' target ports as used, except with a user-supplied config file. Such a target may
+    // then be the sidecar's own listener.
     if (!plan.custom_config) {
         for (const Json* port : service_ports(workload))
             used.insert(as_port(target_of(*port)));

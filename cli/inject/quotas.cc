@@ -16,7 +16,7 @@ namespace {
 constexpr const char* kResourcesAdvice =
     "set the sidecar's resources with the pod annotations outrider/cpu-request, outrider/cpu-limit, "
     "outrider/memory-request and outrider/memory-limit";
-// All amounts are in thousandths.
+// Amounts are stored in thousandths, so this value stands for one CPU, one byte or one object.
 constexpr double kOneUnit = 1000;
 
 std::string quantity_text(const Json& quantity) {
@@ -53,7 +53,8 @@ std::set<std::string> broken_limits(const Json& pod, const Json& ranges) {
         check("Container", "container " + text_of(at(*container, "name")),
               container_amounts(*container, ranges));
 
-    // A pod's own request bounds the sum of its containers. Its own limit bounds each container.
+    // Check the pod-level `resources`. A pod-level request must cover the sum of the containers' requests,
+    // and a pod-level limit must cover each container's limit.
     const ResourceAmounts shared = container_amounts(pod, Json::array());
     for (const auto& [name, bound] : shared) {
         double needed = name.starts_with("requests.") ? amount_of(peak_of_containers(pod, ranges), name) : 0;
@@ -120,8 +121,8 @@ struct QuotaUsage {
     ResourceAmounts first_surge_pod;
     // All pods that the workloads add if they are updated together.
     ResourceAmounts whole_surge;
-    // The names, such as limits.cpu, that some container does not set. A quota on one of them rejects the
-    // pod.
+    // The names, such as limits.cpu, that at least one container does not set. If a quota limits one of these
+    // names, the API server rejects that container's pod.
     std::set<std::string> unset;
 };
 
@@ -213,7 +214,8 @@ Result<void> check_quota(const std::vector<Manifest>& all, const Json& quota) {
         const QuotaUsage before = quota_usage(all, quota, scale, /*injected=*/false);
         const QuotaUsage after = quota_usage(all, quota, scale, /*injected=*/true);
         for (const auto& [key, bound] : hard.items()) {
-            // A quota that comes from a cluster also counts the objects outside the input.
+            // A quota that was read from a cluster reports its usage, which includes objects outside the
+            // input. Subtract their share to get the room for the input.
             const std::string name = amount_name(key);
             const double used = thousandths(at(quota, "status", "used", key.c_str()));
             const double room = thousandths(bound) - std::max(0.0, used - amount_of(declared, name));

@@ -11,7 +11,8 @@
 namespace outrider::cli {
 namespace {
 
-// In a Guaranteed pod the request is also the limit, and the usual request would throttle the sidecar.
+// The sidecar's CPU in a pod of the Guaranteed QoS class. There the request must equal the limit, and a limit
+// as low as the usual request would throttle the sidecar.
 constexpr const char* kGuaranteedCpu = "250m";
 constexpr std::string_view kQuantityUnits[] = {"", "m", "k", "M", "G", "T", "Ki", "Mi", "Gi", "Ti"};
 
@@ -57,7 +58,8 @@ std::string annotated_quantity(const Workload& workload, const char* resource, c
     return value;
 }
 
-// If only the request or only the limit has an annotation, the other value is adjusted where necessary.
+// Applies the request and limit annotations for `resource`. If only one of the two is given, the other is set
+// to the same value when the request would otherwise exceed the limit, or when the pod is Guaranteed.
 void apply_resource_annotations(const Workload& workload, const char* resource, Json& resources) {
     const std::string request = annotated_quantity(workload, resource, "request");
     const std::string limit = annotated_quantity(workload, resource, "limit");
@@ -80,7 +82,7 @@ void apply_resource_annotations(const Workload& workload, const char* resource, 
 }
 
 Json default_resources(const Workload& workload, Json resources) {
-    // The containers share the pod's own resources, and must not ask for more.
+    // If the pod has pod-level `resources`, let the sidecar share them. Its own requests might exceed them.
     if (!at(workload.pod(), "resources").empty()) return Json::object();
 
     if (is_guaranteed(workload)) {

@@ -103,8 +103,10 @@ bool takes_keyed_methods(const Value& route, const Value& keys) {
     return methods.empty() || std::ranges::find_first_of(methods, keyed) != methods.end();
 }
 
-// The user's changes to `app` apply only to the paths of that route. On other paths, the handlers might not
-// write the marks that `exactly-once` needs.
+// Returns the idempotency settings that `route` inherits. `app` is the route `app` with the user's changes,
+// and `written_app` is that route as inject generated it. A route inherits the changes only if `app` covers
+// all of its paths, because handlers on other paths might not write the marks that `exactly-once` needs. A
+// changed namespace is always inherited.
 Value keys_to_inherit(const Value& route, const Value& app, const Value& written_app) {
     const Value& changed = get(app, kKeys);
     if (has(changed, "store") && covers_paths(app, route)) return changed;
@@ -117,8 +119,9 @@ std::string mode_of(const Value& keys) {
     return has(keys, "mode") ? get(keys, "mode").string : "request";
 }
 
-// A table that names its store is complete, and inherits nothing. A route with its own mode cannot use
-// inherited settings such as `exactly-once`.
+// Fills in the route's `idempotency` table from `keys`. A table that names its own store counts as complete,
+// and inherits nothing. A table with a different `mode` inherits only the store and the namespace, because
+// settings such as `exactly-once` may be invalid in that mode.
 void inherit_keys(Value& route, const Value& keys, const Value& app) {
     const bool needs_keys = has(route, kKeys) || (takes_writes(route) && takes_keyed_methods(route, keys));
     if (!needs_keys || !has(keys, "store") || has(get(route, kKeys), "store")) return;
@@ -133,14 +136,16 @@ void inherit_keys(Value& route, const Value& keys, const Value& app) {
             set_default(own, setting.key, setting.value);
     }
 
-    // Together, these two settings describe a unique index. That index may not cover a key from another
-    // source.
+    // on_unknown = "reexecute" and upstream_deduplicates together declare that the service has a unique index
+    // on the key. Inherit the latter only if the route reads its key from the same place as `app`, because
+    // the index may not cover other keys.
     if (inherits_reexecute && !has_own_source && has(app, kDeduplicates))
         set_default(route, kDeduplicates, get(app, kDeduplicates));
 }
 
-// Routes that differ in listener, clusters or match.headers must each name a namespace. The empty name means
-// the default, so no stored key moves.
+// Sets `namespace = ""` unless the route names a namespace. Validation requires an explicit namespace on
+// routes that differ in listener, clusters or match.headers. The empty name selects the default namespace, so
+// stored keys are still found.
 void name_namespace(Value& route) {
     Value empty;
     empty.kind = Value::Kind::kString;
@@ -205,12 +210,14 @@ bool has_only_exactly_once_paths(const Value& route, const Words& patterns) {
 
 void turn_exactly_once_on(Value& route) {
     set_string(set_default(route, kKeys, {}), "on_unknown", "exactly-once");
-    // Remove upstream_deduplicates. It allows a request to be resent, but each claim may be sent only once.
+    // Remove upstream_deduplicates. It lets the sidecar resend a request, but an exactly-once route may send
+    // a request only once for each claim on its key.
     std::erase_if(route.members, [](const Member& one) { return one.key == kDeduplicates; });
 }
 
 Value exactly_once_copy(Value route, const std::string& path, std::size_t number) {
-    // The copy matches the full path, so its rewrite.prefix would replace the whole path.
+    // Refuse a route with rewrite.prefix. The copy matches the full path instead of a prefix, so the rewrite
+    // would replace the whole path.
     if (has(get(route, "rewrite"), "prefix")) {
         throw InjectRefusal{"--exactly-once " + path +
                             ": its route in --config-file has rewrite.prefix; give the path its own route"};

@@ -84,8 +84,8 @@ std::vector<ScrapeTarget> scrape_targets(const Workload& workload) {
     return targets;
 }
 
-// Returns true if a `match.path` with this value matches only that one path. A pattern, or any variant of
-// `/`, would let a follower serve the service's own pages.
+// Returns true if a `match.path` with this value matches only that one path. Routes for scrapes have no
+// leader guard, so a pattern or a spelling of `/` would let a follower serve the service's regular pages.
 bool is_exact_path(const std::string& path) {
     const auto is_plain = [](char c) {
         return ascii_letter(c) || ascii_digit(c) || contains(std::string_view("/-_.~"), c);

@@ -60,8 +60,9 @@ Duration drain_delay_for(const Workload& workload, const InjectPlan& plan) {
     return std::max<Duration>(std::chrono::seconds(pause_of(container)), delay_min);
 }
 
-// All containers pause, because the service may need the others. The pause is added to the grace period, so
-// that each container still has the same time after SIGTERM.
+// Gives every container a preStop sleep, not only the service's, because the service may depend on the
+// others. The sleep is added to the grace period, so that each container has as much time after SIGTERM as
+// before.
 void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
     const config::DrainSettings drain = plan.settings ? plan.settings->drain : config::DrainSettings{};
     const std::int64_t pause = whole_seconds(drain.delay + kShutdownMargin);

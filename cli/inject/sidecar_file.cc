@@ -31,7 +31,8 @@ Duration handover_timeout(const Workload& workload, const InjectPlan& plan) {
     constexpr Duration kGraceMax = 1h;
 
     Duration grace = 1s * grace_seconds_of(workload.pod());
-    // An earlier injection has added drain.delay, its margin and the stop timeout.
+    // To recover the original grace period, subtract what an earlier injection added: drain.delay, its margin
+    // and the stop timeout.
     if (!workload.earlier_sidecar().is_null()) grace -= earlier_drain_delay(workload) + kShutdownMargin;
     if (is_wrapped(plan.container())) grace -= plan.stop_timeout;
     return std::clamp<Duration>(plan.inbound ? grace : 0s, kGraceMin, kGraceMax);
@@ -155,10 +156,12 @@ std::string scrape_routes(const InjectPlan& plan) {
 }
 
 // Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests. The sidecar's own
-// variables must survive, so their dollar sign becomes a TOML escape sequence. A ${NAME} that was copied from
-// the user's probe arrives here as the literal $${NAME}, and must be replaced if and only if the one in the
-// probe is. It therefore becomes the default of a variable that is never set, where the sidecar reads both
-// ${NAME} and its replacement as plain text.
+// variables must survive that, so their dollar sign is written as the TOML escape \u0024.
+//
+// A ${NAME} that was copied from the user's probe is different: it must be replaced whenever the one in the
+// probe is, and the sidecar must never expand it. It arrives here as $${NAME}, and becomes
+// \u0024{OUTRIDER_UNSET:-${NAME}}. That variable is never set, so the sidecar uses the default as plain text,
+// whether or not envsubst has replaced it.
 std::string protect_variables(std::string_view text) {
     std::string out;
     while (!text.empty()) {
@@ -207,8 +210,9 @@ config::LoadResult parse_sidecar_file(const Workload& workload, const InjectPlan
     if (!plan.control.empty()) known.merge(control_placeholders());
 
     std::vector<config::Diagnostic> fewest;
-    // A Secret may hold a Redis or a PostgreSQL URL, so try both. Each placeholder is also long enough to be
-    // a group's secret.
+    // inject cannot see the values of Secrets, so it substitutes placeholders. Try both a Redis and a
+    // PostgreSQL URL, since the file may need either. Each placeholder is also long enough to pass as a
+    // group's secret.
     for (const char* secret :
          {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
         const auto lookup = [&](const std::string& name) -> std::optional<std::string> {
@@ -295,7 +299,8 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
 
 void warn_about_sidecar_file(const Workload& workload, const InjectPlan& plan) {
     for (config::Diagnostic& diagnostic : parse_sidecar_file(workload, plan).diagnostics) {
-        // The message would otherwise say "warning" twice.
+        // Change the severity only for printing. warn() adds "warning:", and to_string() would add it a
+        // second time.
         diagnostic.severity = config::Diagnostic::Severity::kError;
         workload.warn(config::to_string(diagnostic));
     }

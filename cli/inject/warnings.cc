@@ -60,8 +60,8 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// This check needs an earlier inject output in the input, because nothing else shows the config of the
-// running pods.
+// Warns if the new config would lose idempotency keys that the running pods have stored. This works only if
+// the input is the output of an earlier injection, because nothing else shows the running pods' config.
 void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     InjectPlan earlier = plan;
     earlier.file = workload.annotation(kFileAnnotation);
@@ -76,8 +76,9 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// A table that names its store inherits nothing, because a different scope or namespace would hide its
-// existing keys.
+// Warns about routes that lack the `scope` or exactly-once setting of the route `app`. An `idempotency` table
+// that names its own store deliberately inherits nothing, because an inherited scope or namespace would hide
+// the keys that the route has already stored.
 void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& plan) {
     const std::vector<config::RouteSettings>& routes = plan.settings->routes;
     const auto app = std::ranges::find(routes, "app", &config::RouteSettings::name);
@@ -146,7 +147,9 @@ void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// A third of the lease may have passed when an outage begins, and a wrapper stops its program early.
+// Says how long an API server outage the leader survives. That is much less than the lease: a third of the
+// lease may already have passed when the outage begins, and with --exec, the wrapper stops its program before
+// the lease ends.
 void warn_about_lease(const Workload& workload, const InjectPlan& plan) {
     const bool known = plan.settings && !plan.settings->leadership.empty();
     const Duration lease = known ? plan.settings->leadership.front().lease : config::kKubernetesLease;

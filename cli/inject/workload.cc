@@ -13,7 +13,8 @@ std::vector<const char*> template_path(const Json& object) {
     const std::string version = text_of(at(object, "apiVersion"));
     const std::string type = version.substr(0, version.find('/') + 1) + text_of(at(object, "kind"));
     if (type == "batch/CronJob") return {"spec", "jobTemplate", "spec", "template"};
-    // A Rollout may borrow the template of a Deployment, which then gets the sidecar.
+    // Skip an Argo Rollout with a workloadRef. It uses the pod template of a Deployment, so that Deployment
+    // gets the sidecar instead.
     if (type == "argoproj.io/Rollout" && at(object, "spec", "workloadRef").is_null())
         return {"spec", "template"};
     for (const char* known : {"apps/Deployment", "apps/StatefulSet", "apps/DaemonSet", "batch/Job"}) {

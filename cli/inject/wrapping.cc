@@ -78,8 +78,8 @@ void mount_once(Json& container, const Json& mount) {
     if (std::none_of(mounts.begin(), mounts.end(), is_there)) mounts.push_back(mount);
 }
 
-// `kubectl apply` removes only fields that it has written, or that are null. Another tool may have written
-// an object that comes from a cluster.
+// Removes a field. In an object that was read from a cluster, sets the field to null instead. Another tool
+// may have written that field, in which case `kubectl apply` removes it only for an explicit null.
 void remove_field(const Workload& workload, Json& map, const char* key) {
     if (at(workload.object(), "metadata", "resourceVersion").is_null()) {
         map.erase(key);

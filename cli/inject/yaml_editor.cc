@@ -9,8 +9,8 @@
 namespace outrider::cli {
 namespace {
 
-// A change below an anchor also changes the anchor's aliases. The next pass replaces those aliases with their
-// own text.
+// Editing can take several passes. A change inside an anchored node also changes every alias of that anchor,
+// so the next pass replaces those aliases with the values that they should have.
 constexpr int kPassesMax = 4;
 // Bounds the search for an item that has moved. An item that has moved farther is changed in place.
 constexpr std::size_t kLookAheadMax = 16;
@@ -154,7 +154,8 @@ class YamlEditor {
                      : flow_yaml(value);
     }
 
-    // Returns the text of a whole child, for the column of its sibling at `sibling`.
+    // Returns the text of a whole child, indented to the column of the sibling that begins at offset
+    // `sibling`.
     std::string child_text(const YamlNode& parent, const EditStep& step, std::size_t sibling) const {
         const bool is_map = parent.kind == YamlNode::Kind::kMap;
         if (!parent.flow)
@@ -167,7 +168,8 @@ class YamlEditor {
                         line_start(sibling));
     }
 
-    // Returns false, and changes nothing, unless the collection keeps at least one of its children.
+    // Edits a map or a list child by child. If none of its children would be kept, changes nothing and
+    // returns false, and the caller replaces the whole node.
     bool change_children(const YamlNode& node, const Json& before, const Json& after) {
         std::vector<EditStep> steps;
         if (node.kind == YamlNode::Kind::kMap && after.is_object()) steps = map_steps(node, before, after);

@@ -13,7 +13,7 @@ constexpr std::size_t kFlowColumnsMax = 80;
 // In UTF-8, a byte from this value on begins a character above U+FFFF.
 constexpr unsigned char kFourByteLead = 0xF0;
 
-// `marks` lists the punctuation that is safe at the place of the text.
+// `marks` lists the punctuation that needs no quotes in the context where the text will be written.
 bool needs_no_quotes(const std::string& text, std::string_view marks = "/.-_") {
     const auto is_safe = [marks](char c) {
         return std::isalnum(static_cast<unsigned char>(c)) != 0 || contains(marks, c);
@@ -22,13 +22,15 @@ bool needs_no_quotes(const std::string& text, std::string_view marks = "/.-_") {
            std::all_of(text.begin(), text.end(), is_safe) && plain_scalar(text).is_string();
 }
 
-// YAML forbids some characters that JSON allows, and treats others as line breaks.
+// Quotes a string as JSON does, and normally escapes all non-ASCII characters. YAML forbids some of them in
+// raw form, and treats others as line breaks.
 std::string scalar_yaml(const Json& value) {
     if (value.is_string() && needs_no_quotes(text_of(value))) return text_of(value);
     const std::string text = text_of(value);
     const bool beyond_16_bits =
         std::any_of(text.begin(), text.end(), [](unsigned char c) { return c >= kFourByteLead; });
-    // YAML has no surrogate pairs, so a string with characters above U+FFFF is not escaped to ASCII.
+    // Do not escape a string that has characters above U+FFFF. JSON would write them as surrogate pairs,
+    // which YAML does not support.
     return value.dump(-1, ' ', /*ensure_ascii=*/!beyond_16_bits, Json::error_handler_t::replace);
 }
 
@@ -76,8 +78,7 @@ std::string flow_yaml(const Json& value) {
 }
 
 std::string block_scalar(const Json& value) {
-    // These punctuation marks are left unquoted only in block style, because older parsers reject them in
-    // flow style.
+    // ':' and '@' are left unquoted only in block style, because older parsers reject them in flow style.
     const std::string text = text_of(value);
     return needs_no_quotes(text, "/.-_:@") && !text.ends_with(':') ? text : flow_yaml(value);
 }

@@ -13,8 +13,8 @@ namespace outrider::cli {
 
 namespace {
 
-// These switch the alternate screen, the cursor and line wrapping. Without wrapping, a line of wide
-// characters cannot shift the lines below it.
+// kEnterScreen switches to the alternate screen, hides the cursor and disables line wrapping; kLeaveScreen
+// undoes that. With wrapping, a line of wide characters could overflow and shift the lines below it.
 constexpr std::string_view kEnterScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 constexpr std::string_view kLeaveScreen = "\x1b[0m\x1b[?7h\x1b[?25h\x1b[?1049l";
 
@@ -39,7 +39,8 @@ bool write_fully(std::string_view bytes) {
     return true;
 }
 
-// A background job, as under timeout(1), is stopped as soon as it reads keys or changes the settings.
+// Returns true if this process is a background job, as under timeout(1). The kernel would stop such a job if
+// it read keys or changed the terminal's settings.
 bool in_background() {
     const pid_t foreground = ::tcgetpgrp(STDIN_FILENO);
     return foreground > 0 && foreground != ::getpgrp();

@@ -104,8 +104,8 @@ class LiveView {
     }
 
     void draw() {
-        // After a suspension, a response may come before the next poll_keys(). It must not be drawn on
-        // the shell's screen.
+        // Re-enter the alternate screen if the process was suspended. A response may arrive before
+        // poll_keys() does that, and must not be drawn on the shell's screen.
         terminal_.take();
         size_ = terminal_size().value_or(size_);
         const std::vector<ScreenLine> all = lines();

@@ -16,7 +16,7 @@ using Json = nlohmann::ordered_json;
 using http::Method;
 
 std::string dump(const Json& json) {
-    // A problem's detail may quote what a client sent, which need not be UTF-8.
+    // Replace invalid UTF-8 instead of throwing, because an error message may quote what a client sent.
     return json.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace) + "\n";
 }
 
@@ -45,7 +45,8 @@ bool is_json(std::string_view content_type) {
 // Parses the body of a POST as JSON, or returns an error response.
 std::optional<ApiResponse> read_json(const ApiRequest& request, Json& out) {
     if (!is_json(request.content_type)) return problem(415, "Content-Type must be application/json");
-    // The deepest useful value is a member of a bulk element. Skipping the rest keeps deep nesting cheap.
+    // Discard deeply nested values, so that they cost little. The deepest value that the API uses is a field
+    // of a transfer in a bulk request.
     const auto shallow = [](int depth, Json::parse_event_t, Json&) { return depth <= 3; };
     out = Json::parse(request.body, shallow, /*allow_exceptions=*/false);
     if (out.is_discarded()) return problem(400, "the body is not valid JSON");
@@ -210,7 +211,8 @@ ApiResponse LedgerApi::handle(const ApiRequest& request) {
     if (path == "/healthz") return get ? health() : method_not_allowed("GET, HEAD");
     if (take_lock_ && !lock && post) {
         ++outdated_writes_;
-        // A 503 with Retry-After releases the idempotency key, so the retry reaches the next leader.
+        // A 503 with Retry-After makes the sidecar release the idempotency key, so that the client's retry is
+        // executed by the next leader.
         ApiResponse refusal =
             problem(503, "a newer leader has written; this request's Outrider-Fencing-Token is outdated");
         refusal.retry_later = true;

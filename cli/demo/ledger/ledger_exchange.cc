@@ -235,7 +235,8 @@ void LedgerExchange::start_stream() {
 }
 
 void LedgerExchange::stream() {
-    // Backpressure shows only after the output has reached the kernel, so each turn of the loop has a budget.
+    // Limit the bytes per turn of the loop. blocked() alone would not end this loop in time, because it
+    // becomes true only after the output has been passed to the kernel.
     std::size_t budget = kStreamBytesPerTurnMax;
     while (stream_left_ != 0 && budget != 0 && !client_->blocked()) {
         const std::size_t size =

@@ -43,7 +43,7 @@ bool LedgerServer::should_fail() {
 }
 
 void LedgerServer::release_hanging() {
-    // The work is deferred, because another exchange calls this function.
+    // Respond from a posted task, because this function is called in the middle of handling another request.
     loop_.post([this] {
         if (api_.controls().hang) return;
         const uv::Loop::Event event(loop_);
