@@ -222,8 +222,8 @@ class VictoriaMetrics(Server):
 
 
 class InfluxDBVersion2(VictoriaMetrics):
-    """Follows InfluxDB's guide. Debian's InfluxDB is missing /api/v2/write, which VictoriaMetrics
-    serves."""
+    """Follows InfluxDB's guide with the version 2 client. VictoriaMetrics stands in for the server, because
+    Debian's InfluxDB does not have /api/v2/write."""
 
     name = InfluxDB.name
     default_port = InfluxDB.default_port
@@ -232,8 +232,8 @@ class InfluxDBVersion2(VictoriaMetrics):
 
 
 class MLflow(Server):
-    """Serves a linear model that adds its four inputs. A more expensive model could overstate the gain from
-    batching."""
+    """Serves a linear model that adds its four inputs. The model is cheap on purpose, so that the benchmark
+    does not overstate the gain from batching."""
 
     name = "mlflow"
     program = f"{MODELS}/mlflow"

@@ -13,7 +13,7 @@ from harness.wire import ProtocolError, RawClient, Response, TimedOut, Truncated
 
 # The client's address differs from the sidecar's, as on another host.
 ADDRESS = "127.0.0.2"
-# A masked binary frame. Some services echo it as it is.
+# A masked binary WebSocket frame. Some services echo it unchanged.
 FRAME = b"\x82\x85\0\0\0\0hello"
 _numbers = itertools.count()
 

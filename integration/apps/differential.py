@@ -119,8 +119,9 @@ def is_refusal(outcome):
 def is_bad_request(outcome):
     """Returns whether the server's parser refused the request. Only the status is comparable then.
 
-    Tomcat quotes the bytes that have arrived so far. Others close with unread input, so a reset races with
-    the end of their response, with and without the sidecar.
+    The body cannot be compared, with or without the sidecar. Tomcat's body quotes whichever bytes have
+    arrived so far. Other servers close with unread input, which sends a reset that may cut off their
+    response.
     """
     return not outcome.received and outcome.response and outcome.response.status == 400
 
@@ -165,8 +166,8 @@ def differences(case, server, sidecar):
         yield from compare(case, *outcomes)
     served = sum(outcome.end == "complete" and not is_refusal(outcome) for outcome in direct)
     if b"Connection: close" in case.fields:
-        # The client can expect only one response (RFC 9112 section 9.6). Puma 5 overlooks `close` if the
-        # Connection header also has other options.
+        # After `Connection: close`, the client can expect only one response (RFC 9112 section 9.6). Puma 5
+        # may send more, because it overlooks `close` if the Connection header also has other options.
         served = min(served, 1)
     if len(through) < served and not is_refusal(through[-1]):
         announced = through[-1].end == "complete" and through[-1].response.closes

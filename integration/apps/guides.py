@@ -104,7 +104,8 @@ def releases(method, stop):
 
 
 def restart_under_load(name, terminal, journal, commands):
-    # Only a pause protects a POST that arrives just as the old process closes its port.
+    # A POST that arrives just as the old process closes its port can fail, unless `outrider pause` holds it.
+    # So send POSTs only if the guide uses that command.
     method = "POST" if "outrider pause" in commands else "GET"
     restarted = threading.Event()
     with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as at_end:

@@ -48,7 +48,8 @@ def install(name, directory):
         (directory / DOCUMENT_ROOTS[name]).mkdir(exist_ok=True)
         static_file = directory / DOCUMENT_ROOTS[name] / "static.txt"
         static_file.write_bytes(STATIC)
-        # Apache's ETag is weak in a file's first second, so two responses for a new file could differ.
+        # Backdate the file. Apache sends a weak ETag during a file's first second and a strong one afterward,
+        # so the two responses that a test compares could otherwise differ.
         a_minute_ago = static_file.stat().st_mtime - 60
         os.utime(static_file, (a_minute_ago, a_minute_ago))
     if name == "tomcat":
@@ -56,7 +57,7 @@ def install(name, directory):
         (directory / "temp").mkdir()
         subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-cp", f"{CATALINA_HOME}/lib/servlet-api.jar",
                         "-d", "webapps/ROOT/WEB-INF/classes", "App.java"], cwd=directory, check=True)
-    # The workers of Apache and nginx run as another user.
+    # Give all users access, because the workers of Apache and nginx run as another user.
     (directory / "seen").touch()
     for path in (directory, *directory.rglob("*")):
         path.chmod(0o755 if path.is_dir() else 0o666 if path.name == "seen" else 0o644)

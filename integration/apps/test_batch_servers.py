@@ -68,7 +68,8 @@ class Front(Sidecar):
     """A sidecar that runs the configuration of the server's guide. `more` adds settings to `batch`, and
     `form` is the ClickHouse input format.
 
-    If `more` is set, a first request has already received a 2xx response, so that later requests are batched.
+    With these formats, the sidecar batches requests only after one has received a 2xx response. If `more` is
+    set, entering the context sends that first request.
     """
 
     def __init__(self, server, more="", form="JSONCompactEachRow"):

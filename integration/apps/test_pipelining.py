@@ -64,7 +64,8 @@ def read_items(sidecar, seed):
     return results
 
 
-# With a single connection, the sidecar cannot turn off pipelining for being slower before a bug shows.
+# The sidecar turns pipelining off if it is slower, which could hide a bug. With a single connection, the
+# sidecar cannot do that.
 @pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["recipe", "one connection"])
 @pytest.mark.parametrize("name", [*COMMANDS, "go", *FAULTY])
 def test_each_client_gets_its_own_response(name, more, rng):

@@ -138,7 +138,8 @@ def start_cluster(stack, directory):
 def active_node(nodes):
     """Waits until the sidecar sends everything to the active node, and returns that node."""
     def found():
-        # A standby responds to this request itself, and forwards most others.
+        # Use sys/leader to see which node a request reaches. A standby answers that request itself, whereas
+        # it forwards most others to the active node.
         views = [through_sidecar("GET", "sys/leader")[1] for _ in range(12)]
         if not all(view.get("is_self") for view in views):
             return None
@@ -169,8 +170,8 @@ def test_requests_follow_the_active_node(tmp_path):
             wait_until(lambda: first.health() == 429, PATIENCE, "the node to step down")
             second = active_node(nodes)
         assert second is not first
-        # Vault itself redirects or refuses a write until the next check. Only Vault's error responses contain
-        # "errors".
+        # Until the sidecar's next health check, Vault may redirect or refuse a write. Assert that every
+        # failure came from Vault: only its error responses contain "errors".
         assert all(status == 307 or "errors" in body for status, body in failed), failed
 
         with writer.watching("kill") as failed:

@@ -10,8 +10,8 @@ pytestmark = pytest.mark.slow
 
 RARE = {"path": "/rare"}
 GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)
-# One request in 30 goes to /rare. If it is rejected or redirected, that is too little to trigger the rules
-# that judge a sidecar's whole traffic.
+# One request in 30 goes to /rare. Even if all of those are rejected or redirected, they are too few to
+# trigger the rules that evaluate a sidecar's whole traffic.
 PATHS = ["/"] * 29 + ["/rare"]
 
 

@@ -318,7 +318,7 @@ def test_unknown_clients_on_the_peer_port_do_no_harm(control_plane):
                     pass
             except ConnectionResetError:
                 pass
-    # never completes the handshake
+    # This client trickles bytes, and never completes the handshake.
     with socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) as slow:
         slow.sendall(struct.pack("<II", 60_000, 0))
         slow.settimeout(0.05)

@@ -129,8 +129,8 @@ def test_wiped_nodes_of_a_restored_cluster_do_not_form_a_second_cluster(control_
 
 @pytest.mark.parametrize("before", ["it was removed", "it was added again"])
 def test_initial_member_can_be_replaced_with_the_same_name_and_address(control_plane, before):
-    """This is how a pod is replaced, because it keeps its name and address. The new node starts with `join =
-    true` too early, before the step that `before` names."""
+    """A replacement pod keeps its name and address. The new node starts with `join = true` before the
+    operator is ready for it: `before` names the membership change that is still missing."""
     control_plane.start()
     control_plane.nodes[0].put("kept", "1")
     lost = control_plane.followers()[0]

@@ -163,7 +163,7 @@ def test_ranges_that_keep_too_much_compacted_data_are_cut_off(control_plane):
         responses = [stack.enter_context(begun_range(node)) for _ in range(4)]
         before = ended()
         delete_and_compact(node)
-        # delete_and_compact() made three calls. The wait is short because a client that does not read is
-        # disconnected after 30 s anyway.
+        # Wait for the three calls of delete_and_compact(), and for two ranges to be cut off. The timeout must
+        # stay below 30 s, because the node then disconnects any client that does not read.
         wait_until(lambda: ended() >= before + 3 + 2, 20, "the end of two ranges")
         assert sorted(map(is_complete, responses)) == [False, False, True, True]

@@ -125,7 +125,7 @@ def test_a_learner_is_added_promoted_and_removed(control_plane):
     join(control_plane, node, through, learner=True)
     leader = control_plane.leader()
     caught_up(node, leader)
-    # learned from the node's connection
+    # The cluster learns the new member's name only when that node connects.
     wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")
     assert members(through)["core-9"]["isLearner"]
     assert node.status()["isLearner"]

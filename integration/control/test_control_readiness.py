@@ -53,7 +53,8 @@ def test_a_started_node_waits_for_a_voter_that_the_leader_hears(control_plane, c
         return f"waiting for a connection with {other.node_name}, which" in said
 
     wait_until(waits, DEADLINE, "the reason", 0.02)
-    # One direction still works, so one node sees an open connection until its handshake fails.
+    # One direction still works, so one of the two nodes sees an open connection. The started node must stay
+    # unready the whole time, until the handshake on that connection has failed.
     wait_until(lambda: waits() and "no response" in started.log(None), DEADLINE, "a failed handshake", 0.02)
     started.put("it", "serves all the same")
     assert reason(other) == "ready"

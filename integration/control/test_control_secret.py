@@ -266,7 +266,8 @@ class Forger(FarLink):
 def test_attacker_at_a_peer_address_cannot_stop_a_node(target, kind):
     control_plane = ControlPlane(2, secret=CONTROL_SECRET)
     with Forger(control_plane.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as untrusted:
-        # Give the first node a dead address, so that only the first node can open a connection.
+        # List a dead address for the first node, so that the second node cannot connect to it. Every
+        # connection then starts at the first node and passes through the forger.
         control_plane.peers.update({"core-0": f"127.0.0.1:{free_port()}",
                                     "core-1": f"127.0.0.1:{untrusted.port}"})
         try:

@@ -99,14 +99,15 @@ class SegmentingRelay(FarLink):
 
 
 def derived(secret, label):
-    """Clients of different releases must derive the same identity and key, so this form is fixed."""
+    """Derives the TLS identity or key from the secret. The formula must never change, because clients of
+    different releases must derive the same values."""
     return hmac.digest(secret.encode(), b"outrider tls " + label, "sha256").hex()
 
 
 def openssl_request(port, key, *options):
     """Sends a request without a token, and returns OpenSSL's output.
 
-    The TLS handshake uses `key` as the pre-shared key, and the PSK identity of QUORUM_SECRET.
+    The TLS handshake uses `key` as the pre-shared key, and the PSK identity of CONTROL_SECRET.
     """
     request = "POST /v3/auth/status HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}"
     return subprocess.run(
@@ -269,7 +270,8 @@ def test_a_node_without_certificates_explains_why_it_rejects_other_tls_clients(n
 @pytest.mark.parametrize("fragment", [b"", b"\x01\x00\x02\x00", b"\x01\x00\x80\x00".ljust(16384, b"\x00")],
                          ids=["empty", "header", "largest"])
 def test_partial_client_hellos_hold_no_handshake_slot(fragment):
-    """A node has 256 slots. A handshake that loses its slot or times out is counted with another outcome."""
+    """Opens more connections than the node's 256 handshake slots. All must be counted as protocol failures. A
+    connection that took a slot would lose it or time out, and be counted with a different outcome."""
     record = b"\x16\x03\x01" + len(fragment).to_bytes(2, "big") + fragment
     with one_node(secret=CONTROL_SECRET) as one, contextlib.ExitStack() as stack:
         for _ in range(300):

@@ -360,7 +360,7 @@ def test_a_watch_replays_history_and_continues_at_every_member(cluster, at):
 def test_a_watch_from_now_on_of_one_key(cluster, at):
     cluster.put(at, "before")
     member = cluster.next_member()
-    # makes the member catch up, because a watch starts at the member's own revision
+    # This read makes the member catch up, because a watch starts at the member's own revision.
     cluster.ok("/v3/kv/range", key(at), member)
     with cluster.watch(key(at), member=member) as watch:
         assert watch.line()["created"]

@@ -333,11 +333,12 @@ def test_without_a_majority_it_reports_that_nothing_was_written(cluster, at):
     for index in (1, 2):
         cluster.kill(index)
     try:
-        # Until it notices, the third node forwards writes to the former leader, and their outcome is unknown.
+        # Wait until the third node notices that it has no leader. Before that, it would forward a write to
+        # the former leader, which leaves the write's outcome unknown.
         wait_until(lambda: int(cluster.ok("/v3/maintenance/status", {}, cluster.members[0]).get("leader", 0))
                    == 0, 30, "the third one to know no leader")
         alone = f"127.0.0.1:{cluster.ports[0]}"
-        # in parallel, because each command waits for a leader
+        # Run the commands in parallel, because each of them waits for a leader.
         with concurrent.futures.ThreadPoolExecutor() as threads:
             results = threads.map(lambda call: ctl(cluster, *call[0], **call[1]), [
                 (["kv", "put", at, "x"], {}), (["kv", "get", at], {}),

@@ -193,7 +193,7 @@ def test_etcdctl_operates_the_cluster(cluster, scheme):
 
 def test_a_backup_of_etcdctl_is_one_that_outrider_reads(cluster, tmp_path):
     revision = cluster.put("large", "x" * 900_000)
-    # makes sure that this node has applied the write
+    # This read makes sure that the node has applied the write.
     cluster.ok("/v3/kv/range", key("x"), cluster.members[0])
     etcdctl("http://" + at(cluster.members[0]), "snapshot", "save", tmp_path / "backup")
     assert (json.loads(run("ctl", "--json", "snapshot", "status", tmp_path / "backup").stdout)["revision"]
@@ -224,9 +224,10 @@ def test_npms_etcd3(cluster):
 
 @contextlib.contextmanager
 def watching_client(member):
-    """A client of python3-etcd3. The library's watch thread dies of an exception after the client has closed.
+    """Yields a python3-etcd3 client, and waits for its watch thread at the end.
 
-    This waits for that thread, because pytest blames the test that is running when a thread dies.
+    That thread dies of an exception after the client has closed. Without the wait, pytest would blame
+    whichever test is running at that moment.
     """
     client = etcd3.client("127.0.0.1", member.port, timeout=DEADLINE,
                           grpc_options=[("grpc.enable_http_proxy", 0)])
@@ -310,7 +311,8 @@ def test_without_a_leader_only_calls_that_require_one_end(cluster):
         status = connection.unary_unary("/etcdserverpb.Maintenance/Status")
         assert (failure(lambda: status(b"", timeout=DEADLINE, **required))
                 == (Code.UNAVAILABLE, "etcdserver: no leader"))
-        # The watch is accepted at first, because a leader is usually elected within moments.
+        # Even without a leader, the node accepts a new watch, because a leader is usually elected within
+        # moments. It ends the watch only later.
         late = watch(connection, b"k", **required)
         assert failure(lambda: next(late)) == (Code.UNAVAILABLE, "etcdserver: no leader")
         assert health(b"", timeout=DEADLINE) == b"\x08\x02"  # NOT_SERVING

@@ -263,8 +263,8 @@ def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_pat
         assert done.returncode == 0, done.stdout + done.stderr
 
         def given():
-            # The caller retries this, because on a busy machine a new member may ask the control plane before
-            # it has joined the gossip group.
+            # On a busy machine, a new member may fetch the version from the control plane before it has
+            # joined the gossip group. In that case `a` sends nothing, and wait_until() below tries again.
             b = member("b", [a])
             wait_until(lambda: b.get().body == b"new" and a.endpoint in b.endpoints())
             b.stop()

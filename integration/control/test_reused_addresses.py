@@ -1,6 +1,9 @@
 """A request reaches the service that it was meant for, even if another service has taken over an endpoint's
 address.
 
+The calling sidecar names the intended service in the header Outrider-Service. A sidecar of another service
+sends a "refusal": a 421 with `Outrider-Service: refused` (base/http/service_field.h).
+
 The tests write the registry themselves, so that it lists a wrong address for as long as they need.
 """
 import contextlib
@@ -39,8 +42,8 @@ def echo(exchange):
 
 
 def callee(service, port, more="", inbound=None, **keys):
-    """Returns the sidecar of a called service. It trusts its clients, so the header stays away from the
-    service only if the sidecar explicitly removes it."""
+    """Returns the sidecar of a called service. It trusts forwarded headers, so Outrider-Service would reach
+    the service unless the sidecar explicitly removed it."""
     return Sidecar(toml_table("[node]", {"service": service}) + tls_section(LEDGER.directory) + more
                    + route(cluster="app", **keys) + cluster("app", port),
                    inbound={"trust_forwarded": True, "tls": "optional", **(inbound or {})})
@@ -267,8 +270,8 @@ FORGERIES = {
 
 @pytest.mark.parametrize("way", FORGERIES)
 def test_a_service_cannot_forge_the_refusal(fleet, way):
-    """The ledger's route removes Via, so the caller is protected only if the ledger's sidecar also removes
-    the forged header."""
+    """A caller recognizes a forged refusal by its Via header, but the ledger's route removes Via. So the
+    ledger's sidecar must remove the forged Outrider-Service header itself."""
     fleet.ledger_app.clear(forge)
     rules = {"remove": ["Via"], "set": {FIELD: "refused"}} if way == "plain" else {"remove": ["Via"]}
     key = [("Idempotency-Key", "one")] if way == "stored" else []
@@ -293,8 +296,9 @@ def test_a_refusal_does_not_travel_back_along_a_chain(fleet):
 
 
 def test_another_proxy_gets_a_large_body_and_passes_on_no_refusal(fleet):
-    """A proxy other than Outrider does not answer outrider-go-ahead, and it adds Via to its service's
-    response."""
+    """A sidecar pauses a large body until it gets a "go-ahead", which is a 102 response from the receiving
+    sidecar. Another proxy never sends one, but must still get the body. That proxy adds Via to its service's
+    421, which shows that the 421 is not a refusal."""
     def proxy(exchange):
         exchange.reply(421, exchange.read_body(), [*REFUSAL, (b"Via", b"1.1 ledger-0")])
 

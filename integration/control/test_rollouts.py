@@ -2,8 +2,8 @@
 
 This command runs the tests at full size:
 
-    OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration python3 -m control.test_rollouts --sidecars
-    30 --namespaces [pytest's arguments]
+    OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration \\
+        python3 -m control.test_rollouts --sidecars 30 --namespaces [pytest's arguments]
 
 OUTRIDER_LONG=1 makes the randomized test longer, and simulates 2,000 sidecars.
 """
@@ -192,8 +192,8 @@ def test_a_frozen_control_plane_expires_no_registration(service):
     service.control_plane.put("idle", "x",
                               lease=service.control_plane.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.control_plane.members[0].signal(signal.SIGSTOP)
-    # Routing to a closed port makes one sidecar unready. Its attempt to report that fails, so losing its
-    # lease is its second failure.
+    # Make one sidecar unready by routing to a closed port. Its report of that to the frozen control plane
+    # fails. It must still log the end of its registration, although that is its second failure.
     writer = service.sidecars[0]
     writer.routes = route(cluster="app") + cluster("app", 9)
     assert writer.reload()[0] == 200
@@ -464,7 +464,7 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
         refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}
     wait_until(lambda: "next" not in service.keys("rollouts"), DEADLINE, "the end of the last proposal",
                POLL_INTERVAL)
-    # Being killed three times may have suspended a sidecar.
+    # Do not wait for readiness, because a sidecar that was killed three times may be suspended.
     service.registered(ready=False)
     service.apply(says("last"), "--now").ends(0)
     service.all_say("last")

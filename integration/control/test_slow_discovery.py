@@ -10,7 +10,8 @@ from harness.sidecar import cluster, route, wait_until
 
 pytestmark = pytest.mark.slow
 
-# Five slow responses take longer than three checks plus `hold`, which is when a replica would become unready.
+# If slow health checks counted as failures, a replica would become unready after three checks plus `hold`.
+# Five slow responses take longer than that.
 ROUNDS = 5
 
 
@@ -54,7 +55,8 @@ def test_discovery_with_a_shared_prober():
         clock.sleep(10)
         assert not any("is unhealthy" in member.log(None) for member in members)
 
-        # After two fast checks, only the prober keeps checking.
+        # While checks are slow, every member runs its own. After two fast checks, only the prober keeps
+        # checking, so the other member must learn of the hang from the prober.
         ledger.delay = 0
         clock.sleep(5)
         ledger.hangs = True

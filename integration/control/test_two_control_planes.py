@@ -1,4 +1,5 @@
-"""An endpoint leads to another control plane that accepts the same clients. Sidecars and `ctl` ignore it."""
+"""One of the configured endpoints leads to a foreign control plane, which accepts the same clients. Sidecars
+and `ctl` must ignore that endpoint."""
 import contextlib
 import itertools
 import json
@@ -17,7 +18,7 @@ ALERT = "control_plane_ids_differ"
 
 
 class Address(BreakableLink):
-    """A port that can pass to another node."""
+    """A relay whose target can be switched to another node."""
 
     def pass_to(self, port):
         self.to = port
@@ -125,7 +126,8 @@ def test_group_never_uses_a_foreign_node_and_reports_it(planes, stack):
             details = wait_until(lambda: alert_of(sidecar), what="the alert")["details"]
             assert details[0].endswith(f"{cluster_id(foreign):#018x}, and is not used")
 
-        # A new sidecar picks its first endpoint at random. It raises the alert without the admin UI.
+        # Restart each sidecar twice, because a new sidecar picks its first endpoint at random. Read only
+        # /metrics, because the alert must appear even if nobody opens the admin UI.
         before = foreign.revision()
         for number, sidecar in enumerate(group.sidecars * 2):
             sidecar.kill()

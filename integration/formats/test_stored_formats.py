@@ -1,7 +1,7 @@
 """This version can read the data that the previous release wrote, or carried over from earlier releases.
 
 The archives beside this file never change. 0.4 has the oldest data that is still readable, and 0.5 has the
-oldest PostgreSQL schema with the current version number. Add one for each minor release, with this command:
+oldest PostgreSQL schema with the current version number. Add an archive for each minor release:
 
   PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 1.0
 
@@ -217,8 +217,8 @@ def write_keys(kind, directory):
 
 
 def write_packs(directory):
-    """Writes a store with packs. A small store has small packs, so a few more keys push the first two keys
-    out of the log and into a pack."""
+    """Writes a log store with packs, which are the files that hold its older keys. A small store has small
+    packs, so 150 more keys are enough to move the first two keys from the log into a pack."""
     with StoreKind("log", max_memory="1MiB") as store, endpoints(sends_receipt) as (app,):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             for key in "packed", "forgotten", *(f"further-{number}" for number in range(150)):

@@ -87,8 +87,8 @@ def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
         stack.callback(ended.set)
         clients = [pool.submit(pay_twice_each, number) for number in range(CLIENTS)]
         await_payments()
-        # The operator upgrades Outrider before the schema, rolls it back, and upgrades it again after the
-        # schema.
+        # Upgrade Outrider while the schema is still old. Then upgrade the schema, roll Outrider back, and
+        # upgrade Outrider again.
         replace_with(PROGRAM)
         if store.postgres:
             store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))
@@ -195,7 +195,8 @@ def test_a_new_spelling_is_refused_while_the_previous_release_is_registered():
         service.apply(text, "--now").ends(1, "old", "pipelining")
         assert service.words() == {"own": 2}
 
-        # The changelog warns about what happens if the operator overrides that refusal.
+        # If the operator overrides that refusal, the old sidecar stops serving after its next restart. The
+        # changelog warns about this.
         service.apply(text, "--now", "--without", "old").ends(0)
         assert new.word() == "changed"
         restart_with(old, PREVIOUS)
@@ -284,5 +285,6 @@ def test_injecting_again_keeps_the_exactly_once_routes_of_the_previous_release()
     new = inject(PROGRAM, old, "--image", "outrider:new").stdout
     assert policies(new) == ["exactly-once", None] and "outrider/fence" not in new
 
-    # This is why the changelog says to roll back with the saved manifest.
+    # The previous release drops the exactly-once route from a new manifest. That is why the changelog says to
+    # roll back with the saved manifest.
     assert policies(inject(PREVIOUS, new).stdout) == [None]

@@ -123,8 +123,8 @@ def test_write_at_one_replica_supersedes_a_write_at_another(subject):
         one, alice = subject.serve(app.port), end_user()
         with sidecar_with(subject.store, keyed_body(app.port, CONTENT, match=PAY) + REST) as two:
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
-            # Stop the clock, so that a delay on a busy machine does not cause the store write to be sent
-            # early.
+            # Stop the clock. On a busy machine, a timer could otherwise expire and send a pending store write
+            # earlier than the test expects.
             with clock.stopped(settled=False):
                 post(two, target="/other", fields=alice)
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
@@ -309,7 +309,8 @@ def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), end_user(), fresh_key()
         app.defer_accepts()
-        # Stop the clock, so that a delay on a busy machine does not cause the store write to be sent early.
+        # Stop the clock. On a busy machine, a timer could otherwise expire and send a pending store write
+        # earlier than the test expects.
         with clock.stopped(settled=False):
             keyed = post(sidecar, key, fields=alice)
         first = post(sidecar, fields=alice)

@@ -50,8 +50,8 @@ def shop(request, postgres):
 
 @pytest.fixture
 def key(postgres):
-    """Yields a key for which no sidecar records an outcome, so a second claim shows what the mark has
-    committed."""
+    """Yields a key that the test claims directly in PostgreSQL. No sidecar records an outcome for it, so
+    claiming it again shows only what the handler's mark has committed."""
     with contextlib.closing(postgres.connect("sidecar")) as connection:
         yield Key(connection, "fence")
 

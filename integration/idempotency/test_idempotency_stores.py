@@ -241,7 +241,8 @@ def test_a_full_store_in_memory_refuses_keys_and_later_names_the_window_that_rem
 
 def test_only_requests_with_a_key_wait_for_the_index():
     with StoreKind("log") as store, endpoints(numbered()) as (app,):
-        # The store's thread cannot open this index until the pipe has a writer.
+        # Make the index file a named pipe. The store's thread then blocks in open() until the test opens the
+        # pipe for writing.
         index = store.directory / "0000000000000001.index"
         os.mkfifo(index)
         with Sidecar(keyed_body(app.port) + store.table()) as sidecar, posted(sidecar, fresh_key()) as client:

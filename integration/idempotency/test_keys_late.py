@@ -336,8 +336,8 @@ def test_a_late_attempt_is_preempted_at_max_requests(serve):
 def test_late_attempts_take_at_most_three_quarters_of_the_budget():
     few_files = ["sh", "-c", 'ulimit -n 80 && exec "$@"', "sh"]
     with socket.create_server(("127.0.0.1", 0), backlog=256) as hung, endpoints(echo) as (app,):
-        # With TCP_DEFER_ACCEPT, the sidecar sends the requests even though the service never accepts their
-        # connections.
+        # The sidecar normally sends a request with a key only after the service has accepted the connection.
+        # This service never accepts, so set TCP_DEFER_ACCEPT, which makes the sidecar send at once.
         hung.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 60)
         body = (route("pay", match={"path": "/pay"}, cluster="hung", idempotency={"store": "keys"}) + STORE
                 + cluster("hung", hung.getsockname()[1], read_timeout="1ms")

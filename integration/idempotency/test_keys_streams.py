@@ -398,7 +398,8 @@ def test_an_early_success_is_stored_only_if_its_upload_ends(subject, ends, http2
         with RawClient(sidecar.port, http2=http2) as client:
             client.send(upload_head(key, len(body)) + body[:2 * LIMIT])
             head = client.wire.response_head()
-            # The test's HTTP/2 client stops sending once the response has ended.
+            # Read the response body only with HTTP/1.1. The test's HTTP/2 client stops sending once the
+            # response has ended, so it could not finish the upload.
             assert http2 or whole_body(client, head) == b"later"
             assert state_of(sidecar, key) == "in_flight"
             if ends:

@@ -33,7 +33,7 @@ def stack():
 
 
 class Queue:
-    """A sidecar in which the payments from send() have to wait."""
+    """A sidecar with limits that make the payments from send() wait in its queue."""
 
     def __init__(self, stack, store, port, limits=ONE_CONNECTION, **route):
         self.stack, self.clients = stack, []
@@ -123,7 +123,7 @@ def test_a_payment_that_was_sent_keeps_its_claim_during_a_backoff(stack, store):
     queue = Queue(stack, store, app.port, limits={}, safe=True, retry=retry)
     stack.enter_context(posted(queue.sidecar, key := fresh_key()))
     wait_until(lambda: app.requests)
-    # Within this time, a request that counted as unsent would release its claim.
+    # If the sidecar wrongly treated the request as unsent, it would release the claim during this sleep.
     clock.sleep(1.5)
     stack.enter_context(posted(queue.sidecar, key))
     wait_until(lambda: waiting(queue.sidecar) or len(app.requests) > 1)

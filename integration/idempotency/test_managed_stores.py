@@ -28,7 +28,8 @@ def test_requests_succeed_after_redis_closes_idle_connections(clustered):
         with sidecar_on_redis(nodes[0].port, host="localhost") as sidecar:
             first = post(sidecar, key := fresh_key())
             assert first.status == 200
-            # While the clock is stopped, no status poll starts and the reconnect backoff cannot end.
+            # Stop the clock, so that neither a status poll nor the end of the reconnect backoff restores the
+            # connection. The request itself must make the sidecar reconnect.
             with clock.stopped():
                 for node in nodes:
                     assert node.ask("CLIENT", "KILL", "TYPE", "normal") > 0

@@ -287,7 +287,7 @@ def test_the_response_of_a_lost_correction_replaces_the_rejection_that_came_back
     assert result_and(corrected, "status") == ("replay", status)
 
 
-# ---- fence -------------------------------------------------------------------------------------------------
+# ---- exactly-once ------------------------------------------------------------------------------------------
 
 
 def test_two_attempts_commit_once_in_every_interleaving(server, sidecar):

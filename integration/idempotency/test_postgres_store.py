@@ -193,7 +193,8 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
         wait_until(lambda: all(gate.waiting for gate in gates.values()), DEADLINE, "the marks")
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
-            # This claim blocks the only database connection. It will have no outcome of its own to record.
+            # This claim waits for the lock and occupies the only database connection, so the three outcomes
+            # queue up in one batch. Its request reuses a key, so it adds no outcome of its own.
             stack.enter_context(posted(sidecar, "on.response.a", body=b"another"))
             wait_until(lambda: server.sql(f"SELECT 1 {SESSIONS} AND wait_event = 'relation' "
                                           "AND query ~ 'claim|renew'"), DEADLINE, "the blocked batch")

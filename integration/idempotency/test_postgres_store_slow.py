@@ -46,15 +46,15 @@ def test_a_frozen_server_refuses_requests_and_keeps_no_claim_of_theirs(server, p
 
 
 def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
-    """The worker has only one connection, so a later successful payment shows that it has reset the frozen
-    connection."""
+    """Freezes the PostgreSQL process behind the worker's only connection. A later successful payment then
+    shows that the worker has replaced that connection."""
     with sidecar_on(server.url(), operation_timeout="1s", store={"max_connections": 2}) as sidecar:
         assert_works(sidecar)
         (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
         os.kill(pid, signal.SIGSTOP)
         key = fresh_key()
         problem_of(post(sidecar, key), 503, "store")
-        # The release is sent on the new connection, before the claim of this payment's key.
+        # On the new connection, the sidecar releases `key` before it claims the key of this payment.
         assert_works(sidecar)
         os.kill(pid, signal.SIGCONT)
         wait_until(lambda: not server.sql(f"SELECT 1 {SESSIONS} AND pid = {pid}"), DEADLINE, "its exit")

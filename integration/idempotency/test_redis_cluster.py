@@ -209,8 +209,8 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
         untrusted.ask("CONFIG", "SET", "port", moved.port, "cluster-announce-port", moved.port)
         untrusted.port = moved.port
         sidecar.wait_for_log("does not know any node of this store's cluster")
-        # The store's real node must keep responding for longer than kRebuiltAfter, so the test cannot skip
-        # the time with advance().
+        # Sleep instead of calling advance(), because the store's real node must keep responding throughout a
+        # period longer than kRebuiltAfter.
         clock.sleep(8)
         assert {post_to_store(sidecar, key).status for key in KEYS} == {200, 503}
         assert untrusted.ask("DBSIZE") == 0

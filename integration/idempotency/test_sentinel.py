@@ -10,8 +10,9 @@ pytestmark = pytest.mark.skipif(not installed("redis-server"), reason="redis-ser
 @pytest.mark.slow
 def test_keys_from_before_and_after_a_planned_failover_are_replayed():
     with Server() as master, Server(f"replicaof 127.0.0.1 {master.port}") as replica:
-        # Sentinel looks for replicas at its start, and then only every ten seconds. After the first sync the
-        # master may hold new writes back for a second, and a failover would lose them.
+        # Wait for the replica, for two reasons. Sentinel looks for replicas when it starts, and then only
+        # every ten seconds. Also, after the first sync, the master may take a second to replicate new writes,
+        # and a failover would lose those writes.
         master.wait_for_replicas(1)
         with Server(f"sentinel monitor m 127.0.0.1 {master.port} 1", sentinel=True) as sentinel, \
                 app() as upstream:

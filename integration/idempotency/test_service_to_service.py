@@ -17,7 +17,8 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.slow
 
-# With this many calls, the retry budget allows only three retries.
+# For this many calls, the retry budget allows only three retries. So all calls succeed only if their first
+# resend is exempt from the budget.
 CALLS = 8
 
 

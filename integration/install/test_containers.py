@@ -81,7 +81,8 @@ def host():
         yield host
         host.attempt("podman logs --names $(podman ps --all --quiet)")
         host.run("podman rm --all --force --time 0")
-        # Each container's monitor starts one more podman, which writes into the directory.
+        # Wait before the directory is deleted. When a container ends, its monitor starts another podman
+        # process, which writes into the directory.
         wait_until(lambda: subprocess.run(["pgrep", "-f", directory], capture_output=True).returncode != 0,
                    60,
                    "the end of podman's clean-up", interval=0.2)
@@ -102,7 +103,7 @@ def test_the_example_keeps_its_keys_and_is_ready_only_with_its_service(host):
     host.run(f"podman tag {stand_in} docker.io/library/postgres:17")
     host.run(CHOOSE_PASSWORD)
     host.run(UP)
-    # podman-compose 1.0 succeeds even if a build has failed.
+    # Check that the container exists, because podman-compose 1.0 succeeds even if a build has failed.
     host.run("podman container exists examples_db_1")
     assert_keys_outlive_the_containers(host)
 

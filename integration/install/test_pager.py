@@ -26,7 +26,8 @@ def after(minutes):
 
 
 def per_minute(requests, during=LASTING):
-    """Returns one scrape number for each request, as do the next two functions."""
+    """Returns a list that has, for each request, the number of the scrape that counts it. one_every() and
+    burst() return the same form."""
     return list(during) * (requests // 2)
 
 

@@ -54,7 +54,7 @@ def test_one_dead_service_of_two_only_warns():
 @pytest.mark.parametrize("error_minutes, fired", [((1, 3), {}), (range(9), {"RequestsFail": "critical"})],
                          ids=["two", "lasting"])
 def test_only_persistent_errors_page_on_call(error_minutes, fired):
-    # With a second listener, the alert's id no longer ends with the route's own name.
+    # Add a second listener, to cover an alert ID that does not end with the route's own name.
     second = listener(free_port(), "second") + route(listener="second", name="other", cluster="app")
     with app(script=has_a_bug) as application, replica(application, second) as sidecar:
         def traffic(minute):

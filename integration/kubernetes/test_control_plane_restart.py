@@ -18,8 +18,8 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_clust
 
 MANIFEST = pathlib.Path(__file__).parents[2] / "deploy/kubernetes/control.yaml"
 CONTROL_PLANE = "statefulset/outrider-control"
-# Without a majority, writes would stop until the old address expires from the DNS cache, which takes up to 30
-# s.
+# The longest allowed pause in writes, in seconds. If the restart lost the majority, writes would stop for up
+# to 30 s, until the old address expires from the DNS cache.
 PAUSE_MAX = 5
 
 

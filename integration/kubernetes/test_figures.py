@@ -142,8 +142,8 @@ def processes(cluster, program):
             return arguments.read().removeprefix(b"/usr/bin/").startswith(prefix)
 
     found = list(filter(matches, (f"{table}/{name}" for name in os.listdir(table) if name.isdigit())))
-    # Check again. A process that is still alive now was also alive when the last one was found, so they all
-    # overlapped.
+    # The scan takes time, so it could find both a process and its successor. Keep only the processes that are
+    # still alive after the scan, because those really ran at the same time.
     return list(filter(matches, found))
 
 
@@ -319,7 +319,8 @@ def measure_json_server(namespace, title, report, *inject_flags, strategy="Rolli
                  f"/data/{namespace.name}.json"]
     manifests = notes.node_manifests(arguments, 1, "/notes?_limit=1", [modules])
     manifests[0]["spec"]["strategy"] = {"type": strategy}
-    # As the first process of its container, Node.js would ignore SIGTERM.
+    # Without inject, Node.js would be PID 1 of its container, and would ignore SIGTERM. A shared process
+    # namespace prevents that.
     manifests[0]["spec"]["template"]["spec"]["shareProcessNamespace"] = not inject_flags
 
     def note(key):

@@ -51,7 +51,8 @@ def test_a_streaming_list_has_all_objects_and_then_a_bookmark(api_server, namesp
 def test_a_list_from_the_cache_has_every_acknowledged_write(api_server, namespace):
     before, created = lists_from_cache(api_server), []
 
-    # On a busy machine, the API server may read from its store instead of its cache.
+    # On a busy machine, the API server may read from its store instead of its cache. So repeat until ten
+    # lists have come from the cache.
     def ten_from_cache():
         created.append(create(namespace, "configmaps", f"m{len(created):05}"))
         newest = create(namespace, "secrets", f"s{len(created)}")["metadata"]["resourceVersion"]

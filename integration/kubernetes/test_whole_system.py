@@ -1,4 +1,5 @@
-"""Follows docs/guides/control-plane-kubernetes.md, and the Kubernetes side of quorum-tls.md, under load.
+"""Follows docs/guides/control-plane-kubernetes.md and the Kubernetes section of control-plane-tls.md, under
+load.
 
 Each scenario has a cluster of its own, so the commands can use the guide's namespaces unchanged.
 """
@@ -81,7 +82,7 @@ class Operator:
         fetch_file, forward_port, apply = guide.commands
         self.run(fetch_file)
         file.write_text(file.read_text().replace("[[route]]", guide.blocks[0] + "[[route]]", 1))
-        # Wait for the first line from `kubectl port-forward`, as a person would.
+        # Wait for the first line from `kubectl port-forward`, as a user would.
         output = self.run(forward_port.replace("&", ">forwarding &"),
                           "until [ -s forwarding ]; do kill -0 $!; sleep 1; done", apply)
         assert "2 sidecars serve version 1" in output

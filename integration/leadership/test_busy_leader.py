@@ -16,7 +16,7 @@ from harness.sidecar import route, wait_until
 
 pytestmark = pytest.mark.slow
 
-# These seconds are longer than both an urgent handover and the groups' `hold`.
+# A duration in seconds that exceeds both an urgent handover and the groups' `hold`.
 LONG = 4
 
 # The program has one thread, and a POST lasts until the file `go` exists.

@@ -74,7 +74,7 @@ def test_leadership_goes_to_the_only_member_with_a_store(control_plane, store):
         assert [append_with_key(sidecar) for sidecar in group.sidecars] == [200] * 3
         assert "has lost access to its key store" in leader.log(None)
 
-        # An election does not wait for a member whose store works.
+        # If no member has a working store, the group must still elect a leader.
         good.kill()
         group.leader(besides=[good])
 

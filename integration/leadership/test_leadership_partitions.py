@@ -33,7 +33,7 @@ def test_partitions_spread_over_the_members_and_requests_find_them(control_plane
         for sidecar in group.sidecars:
             for partition, token in sidecar.ledger.partitions:
                 seen[partition].add(token)
-        # partitions may still be moving while the members even out their shares
+        # The bound is loose, because partitions may still be moving while the members even out their shares.
         assert len(seen) > PARTITIONS / 2
 
         leader = group.sidecars[0]
@@ -44,8 +44,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(control_plane
         assert leader.admin(f"/leader/{part}/transfer", "POST").status == 404
         assert append(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
 
-        # One member shuts down gracefully, comes back, and is killed. The others take over and give back its
-        # partitions, and writes continue.
+        # One member shuts down gracefully, comes back, and is killed. The others take over its partitions
+        # while it is away, and return them when it is back. Writes must continue throughout.
         with Writers(group) as writers:
             leader.signal(signal.SIGTERM)
             assert leader.wait() == 0

@@ -96,7 +96,7 @@ def test_when_all_nodes_are_isolated_no_write_is_acknowledged(control_plane):
     wait_until(lambda: all(node.metric("outrider_control_leader") == 0 for node in control_plane.nodes), 30,
                "no leader")
     terms = [node.metric("outrider_control_term") for node in control_plane.nodes]
-    # these attempts take ten election timeouts
+    # These attempts take ten election timeouts, so the nodes have time to start elections.
     assert not any(try_put(node, "YWxvbmU=", "eA==") for node in control_plane.nodes)
     # Pre-vote keeps isolated candidates from raising their terms. A node that won a pre-vote just before the
     # partition may raise its term once.

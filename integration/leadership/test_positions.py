@@ -1,6 +1,7 @@
 """Services report positions, so the most advanced member leads.
 
-This must work even though, in these tests, reads stay at the leader and regular health checks are rare.
+A position is the last write that a replica has applied. In these tests, reads stay at the leader and regular
+health checks are rare, so the sidecars cannot rely on either to learn the positions.
 """
 import signal
 
@@ -109,8 +110,8 @@ def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
     assert group.leader() is second
     assert f"{first.ledger.position()} after position {last}" in alert(first, "lost writes")["what"]
 
-    # The first write of a new term has a higher token than all the lost writes. The loss must still be
-    # detected.
+    # Now the new leader loses writes. Its next write carries the new term's token, so that write's position
+    # is higher than those of all the lost writes. The sidecar must still detect the loss.
     first.ledger.log = second.ledger.log
     fall_back(second, 2)
     assert append(stale, b"on old data").status == 502

@@ -44,7 +44,8 @@ def test_a_check_with_an_older_position_costs_a_member_only_one_term(group):
     leader = settle(group)[0]
     check_often(leader)
     write_without(leader)
-    # The first of these checks may have been sent before the write.
+    # Make two checks report an old position. One is not enough, because the first may have been sent before
+    # the write, in which case its old position is legitimate.
     leader.ledger.stale_checks = 2
     alert(leader, "lost writes")
     group.leader(besides=(leader,))

@@ -17,8 +17,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def control_plane_in_network(network, backend):
-    """Yields a control plane inside the test's namespace. The shared `quorum` fixture would start outside it,
-    where the members cannot reach it."""
+    """Yields a control plane inside the test's namespace. The shared `control_plane` fixture would start
+    outside it, where the members cannot reach it."""
     with backend.running() as cluster:
         yield cluster
 

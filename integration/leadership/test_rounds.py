@@ -25,7 +25,8 @@ def slow_disks():
     group = Group(lease=4, hold="20s")
     for sidecar in group.sidecars:
         sidecar.disk = faulty_disk.FaultyDisk(sidecar.directory / "state", sidecar.directory)
-        # The sidecars start in parallel, so they cannot take their variables from this process.
+        # Pass the variables through `env`. Each sidecar needs its own values, and the sidecars start in
+        # parallel, so they cannot inherit them from this process.
         sidecar.prefix = ["env", *(f"{key}={value}" for key, value in sidecar.disk.preloaded().items())]
     with group:
         group.leader()

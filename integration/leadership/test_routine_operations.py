@@ -205,7 +205,8 @@ def test_replaced_machine_that_returns_does_not_cause_two_leaders(network):
                 drop_datagrams(other, one)
         clock.sleep(LEASE)  # let any lease from before the partition expire
 
-        # Members ignore a name for a while after they have seen two processes use it.
+        # Members ignore a name for IGNORED_FOR seconds after they have seen two processes use it. Keep
+        # checking beyond that time, when the old machine's vote could count again.
         ends = clock.now() + IGNORED_FOR + 3 * LEASE
         while clock.now() < ends:
             leads = [member.json("/leader/app")["leads"] for member in (first, old)]

@@ -63,9 +63,10 @@ def remove_route(sidecar):
 
 
 class ColdLedgers(Group):
-    """The ledgers always listen, but fail their checks while no program runs, unless they are `strays`.
+    """The ledgers always listen, but fail their health checks while no program runs. The ledgers of the
+    sidecars in `strays` pass their checks even then.
 
-    Regular checks run only once an hour, to show that a start does not wait for one.
+    Regular checks run only once an hour, to show that a program's start does not wait for the next check.
     """
 
     def __init__(self, routed=True, standby="cold", control_plane=None):

@@ -39,8 +39,8 @@ def replace_pods(group, started):
     for sidecar in group.sidecars:
         sidecar.kill()
         shutil.rmtree(sidecar.directory / "state", ignore_errors=True)
-    # Keep the only healthy service unhealthy meanwhile, so that the election waits for all sidecars, however
-    # slowly they start.
+    # Make all services unhealthy during the start, so that no leader is elected until all sidecars are up,
+    # however slowly they start.
     group.ledgers[0].healthy = False
     list(group.starters.map(Sidecar.start, started))
     group.ledgers[0].healthy = True

@@ -118,7 +118,8 @@ class World(contextlib.ExitStack):
                 + toml_table("[store.keys]", self.store_settings()))
 
     def make_payers(self, ports):
-        # A decline is no rejection if an earlier attempt may have taken effect, as with these two settings.
+        # A "correction" is a valid payment that reuses the key of a declined one. Send none with these two
+        # settings, because an earlier attempt of the declined payment may have taken effect.
         resends = self.scenario.on_unknown == "reexecute" or self.scenario.feature == "retry"
         return Payers(ports, RATE, repeats=True, two_callers=True,
                       reencodes=self.scenario.on_unknown == "exactly-once",
@@ -212,7 +213,9 @@ class World(contextlib.ExitStack):
                      if one.shop is shop and one.sidecar not in processes]
         for process in (*survivors, *processes):
             os.killpg(process.child.pid, signal.SIGSTOP)
-        # A surviving sidecar releases the keys of all its unsent requests.
+        # Count the payments that the kill may interrupt before the shop has seen them. Those that are next in
+        # line in the sidecar count only if the sidecar is killed, because a surviving sidecar releases their
+        # keys.
         unseen = self.unread(shop) + (0 if processes == (shop,) else NEXT_IN_LINE)
         for process in processes:
             process.kill()
@@ -344,7 +347,8 @@ def control_plane_away(world):
     leader = world.victim()
     take_away(world, "the quorum", world.control_plane.members[0])
     killed = world.faults[0].ended
-    # A leader renews its lease before half of it has passed.
+    # A leader renews its lease before half of it has passed. So the lease expires between half a lease and a
+    # whole lease after the kill.
     world.faults.append(
         Cut("the lease runs out", killed + LEASE_SECONDS / 2, killed + LEASE_SECONDS, leader.shop.where))
 

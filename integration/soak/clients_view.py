@@ -347,8 +347,9 @@ class Run:
 
         for number, sidecar in enumerate(self.world.sidecars):
             try:
-                # A successful request covers only one worker. Each worker has its own connection to Redis,
-                # and backs off between attempts to reconnect.
+                # Wait until all workers are connected, because a successful request shows that for only one
+                # worker. Each worker has its own connection to Redis, and backs off between attempts to
+                # reconnect.
                 if self.world.store.redis:
                     wait_until(lambda one=sidecar: reaches_redis(one), 30)
                 wait_until(lambda n=number: serves(n), 30)

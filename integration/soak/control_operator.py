@@ -136,7 +136,8 @@ class Operator(Killer):
             node.disk.virtual.sync_all()
 
     def _members(self, through):
-        """Returns the members by their address. The read makes the node's list current."""
+        """Returns the members by their address. Reads a key first, which makes the node catch up, so that its
+        member list is current."""
         through.range("k/")
         return {member["peerURLs"][0].removeprefix("http://"): member
                 for member in through.call("/cluster/member/list")["members"]}

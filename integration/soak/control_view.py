@@ -14,7 +14,7 @@ These faults run one at a time:
   clock      wall clocks jump by up to days; monotonic clocks run 5 % fast or slow (faulty_clock.py)
   link       packets are dropped or delayed, or an interface goes down (links.py); excludes partition
 
-With an operator's backup, restore, rescue, move or replace among the faults, control_operator.py judges the
+With an operator's backup, restore, rescue, move or replace among the faults, control_operator.py checks the
 run. Otherwise, after the last fault:
 
   * One order of all writes explains every response (see control_history.py).

@@ -45,7 +45,7 @@ MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
 ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
           ("db", "exactly-once")]
-OWNER, UNTRUSTED = "owner", "stranger"  # on a webhook route, STRANGER forges deliveries
+OWNER, UNTRUSTED = "owner", "stranger"  # UNTRUSTED forges webhook deliveries
 Operation = collections.namedtuple("Operation", "store mode key")
 
 
@@ -181,7 +181,7 @@ class World(contextlib.ExitStack):
             outcome = json.loads(response.body)["type"].rpartition(":")[2]
         is_replay = any(name.lower() == b"idempotent-replayed" for name, _ in response.fields)
         self.outcomes.append(f"{mode} {outcome}" + " replayed" * is_replay)
-        # A delivery that the operator has resolved has no status of its own.
+        # A webhook delivery that the operator has resolved has no stored status, so it is replayed as 200.
         succeeded = response.status == 201 or (mode, response.status, is_replay) == ("webhook", 200, True)
         # With content-based deduplication, the same request from another user is not a duplicate.
         is_booked = (mode, caller) != ("content", UNTRUSTED)

@@ -61,7 +61,8 @@ def misbehaves(exchange):
 
 
 def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
-    # Only the first 50 routes have a chart.
+    # Only the first 50 routes have a chart. Add 50 idle routes first, to show that routes without a chart
+    # raise alerts too.
     body = "".join(under(f"quiet{number}") for number in range(50))
     body += under("cut") + under("hangs") + under("absent") + under("large")
     body += under("limited", rate_limit={"rate": 0.001, "burst": 1}) + under("grpc", cluster="grpc")

@@ -1,5 +1,8 @@
-"""Tests batching: concurrent requests are sent in one upstream call, and each client gets its part of the
-response."""
+"""Tests batching: concurrent requests are sent in one upstream call, and each client gets its share of the
+response.
+
+A "part" is one client's request within such a call.
+"""
 import contextlib
 import functools
 import json
@@ -297,8 +300,8 @@ def test_a_json_rpc_request_above_max_bytes_is_sent_unchanged(serve, size):
 
 
 def test_json_rpc_responses_that_match_no_request(serve):
-    """Two clients have the same id: a response that is missing, duplicated or unmatched affects only its own
-    client."""
+    """Two clients use the same ID. A response that is missing, duplicated or unmatched must affect only its
+    own client."""
     def rpc(responses):
         def script(exchange):
             ids = [one["id"] for one in json.loads(exchange.read_body())]
@@ -493,7 +496,8 @@ def test_a_call_that_breaks_off_leaves_the_outcome_unknown(serve):
 def test_a_call_that_takes_too_long_keeps_its_keys_in_flight(serve):
     with endpoints(gate := Gate(each())) as (app,):
         sidecar = serve(app.port, keys={"in_flight": "conflict"}, timeout="300ms")
-        # the call and its parts time out in the same event loop iteration, in any order
+        # The batched call and its requests time out in the same event loop iteration, in any order. Repeat
+        # the case to cover different orders.
         for number in range(4):
             key = [("Idempotency-Key", f'"slow-{number}"')]
             assert [ask_post(sidecar, number, fields=key).status for _ in range(2)] == [504, 409]

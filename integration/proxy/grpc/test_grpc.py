@@ -299,7 +299,9 @@ def test_not_executed_releases_the_key_of_the_codes_that_it_names(subject):
 
 
 def test_by_default_three_codes_release_a_key(subject):
-    """Elsewhere, NOT_FOUND is treated as 404, but the HTTP statuses in not_executed do not apply to gRPC."""
+    """UNAUTHENTICATED (16), PERMISSION_DENIED (7) and UNIMPLEMENTED (12) release the key. NOT_FOUND (5) is
+    stored and replayed. Although it corresponds to 404, the HTTP statuses in not_executed do not apply to
+    gRPC."""
     with GrpcServer(fails(16), fails(7), fails(12), fails(5), echo) as server:
         sidecar, key = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
         assert [call(sidecar, idempotency_key=key).code for _ in range(5)] == [16, 7, 12, 5, 5]

@@ -145,7 +145,8 @@ def test_streams_end_when_an_unhealthy_or_removed_server_is_frozen(server):
 
 
 def test_a_silent_stream_outlives_a_server_whose_health_keeps_changing(server):
-    """The server closes a connection on the fourth PING within five minutes."""
+    """The sidecar sends a PING when a health check fails, but must not send too many: this server closes a
+    connection on the fourth PING within five minutes."""
     with sidecar_for(server.port, health=HEALTH) as sidecar, channel(server.port) as direct, \
          channel(sidecar.port) as through:
         (talk := Talk(through, timeout=None, method="/t.T/Echo")).say(b"a")

@@ -16,7 +16,8 @@ from harness.upstream import ScriptedUpstream
 
 STORE = '\n[store.keys]\nkind = "memory"\n'
 HOLD = {"limits": {"hold": "1m"}}
-# This route responds after the grace periods for both the client and the upstream have ended.
+# After a client closes, the sidecar waits one second for the client, and then one second for the upstream.
+# This route responds after both of those grace periods, so a test can use it to wait them out.
 LATER = route("later", match={"path": "/later"}, respond={"body": "x"},
               fault={"delay": "2200ms"})
 JSON = ("Content-Type", "application/json")

@@ -396,8 +396,7 @@ def test_connection_strips_what_it_names(bench):
     assert request.one("x-secret") is None and request.one("x-public") == b"c"
 
 
-# --- HTTP/1.0
-# -----------------------------------------------------------------------------------------------
+# --- HTTP/1.0 -----------------------------------------------------------------------------------------------
 
 def test_http10_keep_alive_is_served_consistently(bench):
     """The connection stays open only if the response says so, and the response is never chunked."""

@@ -84,7 +84,8 @@ def test_a_call_stops_waiting_for_a_server_that_fails_its_checks(stack):
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("through", ["directly", "outrider"])
 def test_a_burst_of_large_calls_succeeds(stack, tmp_path, through):
-    """The server reads only 32 calls at a time. Full windows for the others would exceed the budget."""
+    """The server reads only 32 calls at a time. If each waiting call had a full flow-control window, their
+    buffered bodies would exceed the memory budget."""
     calls, go = 450, threading.Event()
 
     def script(requests, context):
@@ -110,8 +111,9 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     server = stack.enter_context(Http2Upstream())
     sidecar = start(stack, server, prefix=memory_limit(tmp_path, 21))
     client, bystander = (stack.enter_context(f.FrameClient(sidecar.port)) for _ in range(2))
-    # The sidecar owes this stream a window update of less than half a full window, but more than a narrowed
-    # window.
+    # Leave this stream with 20,000 bytes that no window update has covered yet. That is too little to trigger
+    # an update for a full window, but more than a whole narrowed window. So the stream would stall unless the
+    # sidecar sends the update when it narrows the windows.
     early = client.request("/", "POST", end=False)
     client.upload(early, bytes(20_000), end=False)
     wait_until(lambda: server.streams and len(server.streams[0].body) == 20_000)
@@ -127,7 +129,8 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     client.upload(early, bytes(100_000))
     assert client.response(early).status == 200
 
-    # Go's client may send DATA that it has prepared before it acknowledged the SETTINGS.
+    # Exceed the narrowed window, which must be tolerated. Go's client may still send DATA that it prepared
+    # before it acknowledged the SETTINGS.
     hasty = client.request("/", "POST", end=False)
     client.upload(hasty, bytes(60_000))
     assert client.response(hasty).status == 200

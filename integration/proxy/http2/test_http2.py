@@ -429,7 +429,8 @@ def mixed_connection(port, rng):
             stream = client.request(target, "GET" if kind == "shared" else "POST", more, end=not body)
             wanted[stream] = target
             if manner == "early":
-                # that upstream reads the body only after it has written its response
+                # Open the window for the response, because this upstream reads the request body only after it
+                # has written its whole response.
                 client.send(f.window(stream, 1 << 24))
             gives_up = rng.random() < 0.15
             client.upload(stream, body[:len(body) // 2] if gives_up else body, end=not gives_up)

@@ -154,7 +154,8 @@ def test_a_rapid_reset_attack_drains_and_closes_the_connection(scenario, how):
                 client.barrier()
             client.until(lambda: client.goaways)
             assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
-            # A request starts if a read ends before its reset, so each write must fit into one read.
+            # Keep each write small enough for one read. If a read ended between a request's headers and its
+            # reset, the request would start, and the test expects that none does.
             for _ in range(40):
                 pongs = client.pongs
                 client.send(reset_requests(client, 100, RESETS[how]) + PING)

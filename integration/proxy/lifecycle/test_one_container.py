@@ -245,7 +245,8 @@ def test_the_documented_lines_keep_a_key_beyond_their_container(place):
 
     with Postgres() as postgres:
         assert status_in_new_container() == (200, None)
-        # The config file has an exactly-once route, and this service does not write marks.
+        # With the config file, the retry gets 409, because that file has an exactly-once route and this
+        # service does not write marks.
         assert status_in_new_container() == ((409, None) if place == "file" else (200, b"true"))
 
 

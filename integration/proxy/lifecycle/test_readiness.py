@@ -145,8 +145,8 @@ def test_an_unreachable_cluster_changes_neither_readiness_nor_a_pause(way):
 
 
 def test_a_reload_probes_a_cluster_that_becomes_reachable_again():
-    """A new dependency affects readiness only once it has responded, and an old probe result does not count
-    as a response."""
+    """A cluster that a reload makes reachable affects readiness only after it has responded once. A probe
+    result from before the cluster became unreachable must not count as that response."""
     port = free_port()
     with app() as green:
         clusters = cluster("green", green.port) + cluster("blue", port, limits={"hold": "0s"})

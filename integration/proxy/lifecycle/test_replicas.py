@@ -89,8 +89,8 @@ def code_of(through, timeout=DEADLINE, **options):
 
 
 def got_goaway(client):
-    # Use two PINGs, because a PING's acknowledgement can overtake a GOAWAY that is queued in the same event
-    # loop iteration.
+    # Use two PINGs. If a GOAWAY is queued in the same event loop iteration as the first PING's
+    # acknowledgement, that acknowledgement can arrive before the GOAWAY.
     client.barrier()
     client.barrier()
     return bool(client.goaways)

@@ -32,8 +32,8 @@ def test_service_is_killed_and_restarts_two_seconds_later(threads, keep_alive):
 
 
 def test_a_process_that_dies_closes_its_listener_last():
-    """The kernel closes a dying process's connections first. A client that reconnects immediately lands in an
-    accept queue that is never served."""
+    """The kernel closes a dying process's connections before its listening socket. A client that reconnects
+    immediately lands in an accept queue that is never served."""
     dying = socket.create_server(("127.0.0.1", free_port()))
     port = dying.getsockname()[1]
 

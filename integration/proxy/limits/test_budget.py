@@ -315,8 +315,8 @@ def test_a_stalled_batch_refuses_further_writers_and_leaves_capacity_for_other_r
 
 @pytest.mark.needs("namespaces")
 def test_idle_connections_and_held_requests_together_leave_capacity_for_a_payment(start, stack, tmp_path):
-    """A stalled batch may hold half of the budget. Idle connections must not be allowed to fill the other
-    half, as they once were."""
+    """Held requests may take half of the budget, for example behind a stalled batch. If idle connections
+    could fill the other half, no memory would be left for a payment."""
     sidecar = start(prefix=memory_limit(tmp_path, 8))
     front_proxy = stack.enter_context(FrameClient(sidecar.port))
     held = []

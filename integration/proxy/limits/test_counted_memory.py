@@ -24,7 +24,8 @@ COOKIE = [("Cookie", "session=" + TEXT)]
 GZIP = [("Content-Encoding", "gzip")]
 KEYS = {"idempotency": {"store": "keys"}}
 LINES = {"batch": {"format": "lines"}}
-# A connection may run two requests at once after its first response.
+# A connection may run two requests at once only after its first response, so begin with a request that
+# completes.
 PIPELINE = post_bytes(body=b"proof\n") + request_bytes()
 
 

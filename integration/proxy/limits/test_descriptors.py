@@ -62,7 +62,8 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
         wait_until(lambda: descriptors() < limit - 100, 10, "their return")
         wait_until(lambda: sidecar.json("/server_info")["connections"] == 0, 10,
                    "the end of those that were still taken")
-        # The rest of the flood is still ahead in the accept queue, and uses up the descriptors once more.
+        # Retry, because the rest of the flood is still ahead in the accept queue, and uses up the descriptors
+        # once more.
 
         def served():
             try:

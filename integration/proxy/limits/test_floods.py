@@ -18,7 +18,8 @@ from harness.traffic.turns import in_one_turn
 from harness.wire import RawClient
 
 ROUTES = route(match={"path_prefix": "/ok"}, respond={"body": "ok"})
-# Once this many connections compete in one iteration, each further one takes a single step.
+# A "step" is one HTTP/1.1 request or a few HTTP/2 requests (base/uv/fair_share.h). Once this many connections
+# compete in one event loop iteration, each further connection gets only one step in that iteration.
 CROWD = 100
 LATECOMERS = 20
 DEPTH = 24
@@ -63,7 +64,8 @@ class Multiplexing:
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("kind", [Pipelining, Multiplexing], ids=["http1", "http2"])
 def test_a_request_waits_for_one_step_of_each_flooding_connection(stack, kind, tls):
-    """The clock stands, so the number of connections alone decides who is postponed."""
+    """The clock is stopped, so no connection uses up its share of time. Only the number of connections
+    determines whose requests are postponed."""
     sidecar = stack.enter_context(TlsSidecar(ROUTES, tls="public") if tls else Sidecar(ROUTES))
     *flood, customer = clients = [kind(stack, sidecar.port, tls) for _ in range(CROWD + LATECOMERS + 1)]
     for client in clients:
@@ -157,7 +159,11 @@ def test_pipelined_scrapes_that_are_not_read_queue_one_page(stack):
 
 @pytest.mark.slow
 def test_a_scrape_from_the_oldest_slow_reader_gets_503_and_keeps_its_connection(stack):
-    """Small responses fill the socket after the headers of the scrape are parsed. Its body comes later."""
+    """The oldest slow reader is the connection that asks for the scrape.
+
+    The client pipelines probes and a scrape, but withholds the scrape's last byte. The unread probe responses
+    then fill the socket before the scrape is complete.
+    """
     sidecar, _ = with_large_metrics(stack, routes=2500)
     probes = 250
     scrape_bytes = request_bytes("/metrics", body=b"x")

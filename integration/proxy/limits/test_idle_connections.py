@@ -84,7 +84,8 @@ def test_idle_connections_do_not_enable_the_minimum_rate(stack, workers):
 
 @pytest.mark.parametrize("workers, uploads", [pytest.param(1, 1100, marks=pytest.mark.slow), (4, 11)])
 def test_idle_connections_close_before_any_stalled_upload(stack, workers, uploads):
-    """Outrider must find the idle connection on another worker, or beyond a sample of 1,024 connections."""
+    """Outrider must find the idle connection even if it is on another worker, or if there are more
+    connections than the 1,024 that Outrider samples."""
     sidecar = start(stack, workers=workers, runtime={"max_connections": uploads + 1},
                     inbound={"body_idle_timeout": "1h"})
     with clock.stopped():
@@ -94,7 +95,8 @@ def test_idle_connections_close_before_any_stalled_upload(stack, workers, upload
         wait_for_requests(sidecar, uploads)
         idle, = idle_clients(stack, sidecar, 1)
 
-        # The uploads count as stalled after 3 s, and their rate is first checked after 5 s.
+        # After 3 s, the uploads count as stalled. Stay below 5 s, when their rate is first checked and they
+        # could be closed for being too slow.
         clock.advance(3.1)
         for _ in range(6):
             newer, = idle_clients(stack, sidecar, 1)

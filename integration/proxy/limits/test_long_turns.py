@@ -115,8 +115,8 @@ def test_the_eviction_warning_names_a_client_that_has_reset_its_connection(start
 @pytest.mark.needs("namespaces")
 @pytest.mark.realtime
 def test_unread_input_ends_its_connections_but_no_small_request(start, stack, tmp_path):
-    """The test looks for resets. A pipelined request that has been read gets 503 instead, so a reset shows
-    that input was left unread."""
+    """The sidecar must close some connections without reading their input. A reset proves that it did,
+    because a pipelined request that has been read gets 503 instead."""
     sidecar = start(prefix=memory_limit(tmp_path, 16))
     *crowd, payer = connect(stack, sidecar, 500)
     for client in crowd:
@@ -157,7 +157,8 @@ def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
         start, stack, pages, tmp_path):
     """Without the unread responses, the budget would have room for the whole flood.
 
-    The responses alone overfill the budget, because only a part of the flood fits into its share of the turn.
+    The responses must overfill the budget by themselves. The test cannot count on the flood's requests for
+    that, because a connection may start only some of its requests in one event loop iteration.
     """
     sidecar = start(prefix=memory_limit(tmp_path, 8))
     flood, customer = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
@@ -176,8 +177,8 @@ def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
 
 @pytest.mark.needs("namespaces")
 def test_an_evicted_stream_does_not_wait_for_a_closed_window(start, stack, tmp_path):
-    """Evicted streams were once counted again at the end of the loop iteration, which filled the budget for
-    all clients."""
+    """An evicted stream must end at once, even if its 503 cannot be sent. Otherwise, it would be counted
+    again at the end of the event loop iteration, and would fill the budget for all clients."""
     sidecar = start(prefix=memory_limit(tmp_path, 5))
     client = stack.enter_context(FrameClient(sidecar.port))
     client.send(f.setting(f.INITIAL_WINDOW_SIZE, 0))

@@ -87,7 +87,8 @@ def test_a_nearby_upload_may_send_70_kb_per_round_trip():
 def after_burst(**keys):
     """Yields 40 clients that had requests in flight together, and a function that lists upstream buffers.
 
-    An eighth of the sidecar's budget holds 32 large buffers.
+    Large buffers may take an eighth of the sidecar's budget, which is enough for only 32 of the 40
+    connections.
     """
     def buffers():
         return sorted(buffers_of(f"dport = {upstream.port}"))

@@ -195,7 +195,8 @@ def test_a_listener_is_added_and_removed():
         extra = free_port()
         first = listener(sidecar.port)
         both = first + listener(extra, "extra")
-        # The second route's cluster has an index that does not exist in the configuration without that route.
+        # The extra route uses a second cluster. After the reload, that cluster's index is out of range, so
+        # the remaining connections must keep using their old configuration.
         with_extra = route("all",
                            cluster="app") + route("extra", listener="extra", cluster="second") + cluster(
                                "app", one.port) + cluster("second", two.port)

@@ -43,9 +43,9 @@ rate_limits | 2 refused | 1 masked, 2 refused | 2 refused | 2 dropped | 2 refuse
 """
 # These cells differ from their row by design:
 #   keys, full_store      A new key gets 503. Stored keys and keys in flight still work.
-#   content, spelling     A duplicate in another letter case, or with a last slash, is executed.
+#   content, spelling     A duplicate in another letter case, or with a trailing slash, is executed.
 #   content, full_store   A new order passes without protection, so its duplicate is executed.
-#   batching, spelling    Such an order takes the next route, and goes alone. Its fate is the same.
+#   batching, spelling    Such an order matches the next route and is not batched, with the same outcome.
 #   leader, leaving       An order without a key does not wait for the next leader after its client has left.
 #   rate_limits, sdk      A retry counts against the limit.
 #   rate_limits, leaving  Nobody reads the 429.
@@ -103,7 +103,7 @@ def content(shop, prove):
 
 
 def send_crowd(shop, method):
-    """Sends two people's orders behind slow ones, so that a misaligned response would reach the wrong
+    """Sends two users' orders behind slow ones, so that a misaligned response would reach the wrong
     client."""
     shop.send(Order("ann", "slow", method))
     shop.expose(Order("ann", "slow-too", method))
@@ -179,7 +179,11 @@ def deliver(order, port, path="/orders"):
 
 
 class Surrounding:
-    """Sends a scenario's orders. `send` and `expose` return a Reply, or None if the client has left."""
+    """Sends a scenario's orders.
+
+    `send` sends an ordinary order, and `expose` sends one that is subject to the surrounding condition. Both
+    return a Reply, or None if the client has left.
+    """
     # Both runs get these route settings, except for those that the feature sets.
     route = {}
 
@@ -201,7 +205,7 @@ class Surrounding:
 
 
 class ProxyInFront(Surrounding):
-    """nginx sends all people's requests over shared connections from one address, and adds headers that
+    """nginx sends all users' requests over shared connections from one address, and adds headers that
     differ for each attempt."""
 
     def prepare(self, shop):
@@ -332,7 +336,7 @@ Fate = collections.namedtuple("Fate", "wanted executed statuses")
 
 
 def fates_in(shop):
-    """Returns the outcome (Fate) for each person and item. Fails if an order or a response was
+    """Returns the outcome (Fate) for each user and item. Fails if an order or a response was
     misdelivered."""
     orders, statuses = collections.defaultdict(set), collections.defaultdict(set)
     for order, future in shop.sent:

@@ -347,8 +347,8 @@ def test_least_request_avoids_a_slow_endpoint():
 
     with apps("b", "c") as (b, c), app(script=slow) as one:
         with Sidecar(route(cluster="app") + cluster("app", one.port, b.port, c.port)) as sidecar:
-            # One pick in 64 explores without comparing loads. There are enough clients that those picks
-            # cannot leave all of them hanging within these responses.
+            # One pick in 64 ignores the endpoints' loads, and may leave a client stuck at the hanging
+            # endpoint. Use enough clients that some are still free after 300 responses.
             with Load(sidecar.port, clients=24, check=lambda response, *_: response.status == 200) as load:
                 load.wait_for_responses(300)
                 held = len(one.heads)

@@ -61,7 +61,8 @@ REFUSED = {
     "none": None,
     "another root": UNTRUSTED.issue(WEB.name),
     "expired": ROOT.issue(WEB.name, lasts=-10),
-    # These are issued when pytest collects the tests, which can be hours before it runs them.
+    # This certificate starts a whole day ahead, because it is issued when pytest collects the tests, which
+    # can be hours before they run.
     "not valid yet": ROOT.issue(WEB.name, begins=86400, lasts=2 * 86400),
     "signed by a leaf": WEB.issue(LEDGER.name),
     "only for servers": ROOT.issue(WEB.name, usage=x509.ExtendedKeyUsageOID.SERVER_AUTH),

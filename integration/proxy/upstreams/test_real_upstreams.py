@@ -18,7 +18,7 @@ def to(endpoint, route_keys=None, **keys):
 
 @pytest.fixture(scope="module")
 def sidecar():
-    """Yields a sidecar whose system root certificates are those of the STRANGER CA."""
+    """Yields a sidecar whose system root certificates are those of the UNTRUSTED CA."""
     with Sidecar(route(respond={}), environment={"SSL_CERT_FILE": str(UNTRUSTED.ca)}) as one:
         yield one
 

@@ -38,8 +38,8 @@ def early_close(exchange):
     exchange.connection.close()
 
 
-# per_try_timeout includes connecting. A shorter one could expire before a busy machine has connected, which
-# would take the endpoint out of rotation.
+# per_try_timeout includes connecting. With less than 300 ms, it could expire before a busy machine has
+# connected, which would take the endpoint out of rotation.
 DEFAULT_KINDS = {"reset": (resets, {}), "closed": (closes, {}), "closed at the head": (early_close, {}),
                  "timeout": (silent, {"per_try_timeout": "300ms"}), "502": (status(502), {}),
                  "503": (status(503), {}), "504": (status(504), {})}
@@ -165,8 +165,8 @@ def test_head_request_is_retried(serve):
         assert heads(a, b) == 3
 
 
-# The sidecar does not keep the body of such a request, so only the case without a body tests the rule about
-# methods itself.
+# The sidecar does not keep the body of such a request, so it could not resend one in any case. Only the case
+# without a body shows that the method itself prevents the retry.
 @pytest.mark.parametrize("method, body", [("POST", None), ("POST", b"10"), ("PATCH", b"10"),
                                           ("SEARCH", b"10")])
 @pytest.mark.parametrize("script, expected", [(status(503), 503), (resets, 502), (silent, 504)],

@@ -122,7 +122,9 @@ def test_requests_to_a_vanished_machine_end_and_those_to_a_slow_server_do_not(sc
     orphans = subprocess.check_output(["ss", "-Htn", "state", "fin-wait-1", "dst", GONE])
     assert not orphans, "the kernel would deliver a failed request if the machine came back"
 
-    clock.sleep(4)  # wait for one more sample
+    # Give the sidecar time to sample the TCP counters once more. It must not mistake the slow server for a
+    # vanished one.
+    clock.sleep(4)
     for server in unread_server, late_server, unread_directly_server:
         read_until(server, b"the end")
         server.sendall(OK)
