@@ -124,7 +124,7 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "-d --daemon --detach --background ",
      "Outrider stays in the foreground; use a service manager such as systemd"},
     {"run", "-t --test --check --dry-run --validate ", "use `outrider validate FILE` to check a config file"},
-    {"run", "--canary-duration --reload ", "use `outrider reload` or SIGHUP to reload the config file"},
+    {"run", "--watch --reload ", "use `outrider reload` or SIGHUP to reload the config file"},
     {"run", "--require --require-key ",
      "write require = true in [route.idempotency] of a config file; start from --print-config"},
     {"run", "-v --verbose --debug ",
