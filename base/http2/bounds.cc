@@ -113,7 +113,7 @@ std::optional<ErrorCode> FrameMonitor::use_id(std::uint32_t id) {
     return std::nullopt;
 }
 
-FloodAction FrameMonitor::judge(std::uint32_t useful_frames) {
+FloodAction FrameMonitor::evaluate(std::uint32_t useful_frames) {
     budget_ = std::min(kBudgetMax, budget_ + useful_frames * kUsefulFrameCredit);
     if (budget_ >= 0) return FloodAction::kNone;
     return budget_ >= -kBurst ? FloodAction::kDrain : FloodAction::kEnd;

@@ -45,7 +45,7 @@ class FrameMonitor {
 
     // Credits the budget, and returns what to do with the connection. `useful_frames` counts the HEADERS and
     // the non-empty DATA frames that both sides have sent since the last call.
-    FloodAction judge(std::uint32_t useful_frames);
+    FloodAction evaluate(std::uint32_t useful_frames);
 
     // Returns when the unfinished header block began, if there is one.
     std::optional<Instant> head_began() const { return head_began_; }

@@ -104,7 +104,7 @@ void ServerConnection::on_parsed() {
     // nghttp2 does not report how much of an incomplete header it has buffered, so an incomplete header block
     // is charged at the maximum size.
     head_charge_.set(loop().budget(), frames_.head_began() ? head_limits().head_bytes_max : 0);
-    if (!apply_flood_action(frames_.judge(take_useful_frames()), Violation::kFrameFlood))
+    if (!apply_flood_action(frames_.evaluate(take_useful_frames()), Violation::kFrameFlood))
         end_with(ErrorCode::kEnhanceYourCalm, Violation::kFrameFlood);
 }
 

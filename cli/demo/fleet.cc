@@ -101,7 +101,7 @@ std::vector<std::string> Fleet::prepare_rollout(const std::string& name, const s
             "apply",
             stage_.write_file(name + ".toml", config),
             "--service=ledger",
-            "--endpoints=" + sidecar_variables_.at("QUORUM_0"),
+            "--endpoints=" + sidecar_variables_.at("CONTROL_0"),
             "--signing-key=" + signing_key_path_};
 }
 

@@ -77,7 +77,7 @@ def test_a_damaged_current_key_is_not_taken_for_version_0(service):
 def test_yes_vote_with_unknown_outcome_delays_startup(service):
     service.start(size=2)
     service.apply(says("one"), "--now").ends(0)
-    command, canary = service.trial("two")
+    command, canary = service.start_canary("two")
     service.control_plane.members[0].kill()
     other = next(one for one in service.sidecars if one is not canary)
     other.kill()
@@ -92,7 +92,7 @@ def test_yes_vote_with_unknown_outcome_delays_startup(service):
 def test_a_killed_sidecar_serves_the_current_version_also_without_the_control_plane(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
-    command, canary = service.trial("two")
+    command, canary = service.start_canary("two")
     canary.kill()
     assert canary.start().word() == "one"
     command.ends(1, "undone", canary.member)

@@ -76,7 +76,7 @@ def test_killing_ctl_aborts_its_validation_or_canary_phase(service):
     command.kill()
     slow.signal(signal.SIGCONT)
     service.ctl("undo").ends(0, "version 1 was rolled back")
-    command, _ = service.trial("two")
+    command, _ = service.start_canary("two")
     command.kill()
     service.all_say("own")
     assert service.keys("rollouts") == {}
@@ -86,7 +86,7 @@ def test_killing_ctl_aborts_its_validation_or_canary_phase(service):
 @pytest.mark.slow
 def test_partitioned_canary_rolls_back_and_catches_up_later(service):
     service.start()
-    command, canary = service.trial("one")
+    command, canary = service.start_canary("one")
     canary.cut()
     command.ends(1, "undone", canary.member)
     wait_until(lambda: canary.log(None).count("serving version 0") == 2, DEADLINE, "the way back",
@@ -118,7 +118,7 @@ def test_a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
 def test_all_sidecars_go_on_without_the_control_plane(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
-    command, canary = service.trial("two")
+    command, canary = service.start_canary("two")
     service.control_plane.members[0].kill()
     command.ends(1, "undone")
     service.all_say("one")
@@ -375,7 +375,7 @@ def test_canary_phase_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
     rivals[winner].signal(signal.SIGINT)
     rivals[winner].ends(1, "interrupted")
     service.all_say("own")
-    command, canary = service.trial("two")
+    command, canary = service.start_canary("two")
     canary.end()
     assert service.canary("two") is not canary and command.alive()
     service.ctl("undo").ends(0)

@@ -88,7 +88,7 @@ def test_gossip_carries_commits_and_rollbacks_but_not_canary_versions(service, k
         assert far.word() == word
     service.ctl("undo", *key.option).ends(0)
     service.all_say("one")
-    trial, _ = service.trial("tried", *key.option)
+    trial, _ = service.start_canary("tried", *key.option)
     service.ctl("undo").ends(0, "the canary phase of version 4 was rolled back")
     trial.ends(1)
     service.all_say("one")

@@ -17,8 +17,8 @@ from harness.sidecar import route, wait_until
 from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, heads, status
 from harness.wire import RawClient
 
-WINDOW = 100
-CONTENT = {"mode": "content", "cookies": ["session"], "ttl": f"{WINDOW}s"}
+TTL = 100
+CONTENT = {"mode": "content", "cookies": ["session"], "ttl": f"{TTL}s"}
 PAY = {"path": "/pay"}
 ORDERS = status(303, b"", [(b"Location", b"/orders/1"), (b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2")])
 NEW_SESSION = status(303, b"", [(b"Set-Cookie", b"session=mine; HttpOnly")])
@@ -143,7 +143,7 @@ def test_postgres_writes_only_for_a_user_with_a_live_record(subject):
         ((newest,),) = sql("SELECT person FROM outrider.last_writes ORDER BY generation DESC LIMIT 1")
         assert [writes(), writes()] == [True, False]
         post(sidecar, fields=alice)
-        subject.store.pass_time(WINDOW + 1)
+        subject.store.pass_time(TTL + 1)
         assert not writes()
         subject.store.pass_time(3600)
         sql("SELECT outrider.delete_expired(200)")
@@ -305,7 +305,7 @@ def test_duplicate_gets_the_response_after_the_first_client_disconnects(subject)
 
 
 @every_store
-def test_the_window_ends_before_the_attempt_would(subject):
+def test_the_ttl_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), end_user(), fresh_key()
         app.defer_accepts()
@@ -314,9 +314,9 @@ def test_the_window_ends_before_the_attempt_would(subject):
         with clock.stopped(settled=False):
             keyed = post(sidecar, key, fields=alice)
         first = post(sidecar, fields=alice)
-        subject.store.pass_time(WINDOW // 2)
+        subject.store.pass_time(TTL // 2)
         assert_replay(post(sidecar, fields=alice), first)
-        subject.store.pass_time(WINDOW // 2 + 1)
+        subject.store.pass_time(TTL // 2 + 1)
         again = post(sidecar, fields=alice)
         assert_replay(post(sidecar, fields=alice), again)
         subject.store.pass_time(23 * 3600)
@@ -325,14 +325,14 @@ def test_the_window_ends_before_the_attempt_would(subject):
 
 
 @every_store
-def test_the_window_counts_from_the_response(subject):
+def test_the_ttl_counts_from_the_response(subject):
     gate = Gate(ORDERS)
     with endpoints(gate) as (app,):
         sidecar, alice = subject.serve(app.port, cluster_keys={"read_timeout": "1h"},
                                        timeout="1h"), end_user()
         with posted(sidecar, fields=alice) as client:
             wait_until(lambda: gate.waiting == 1)
-            subject.store.pass_time(2 * WINDOW)
+            subject.store.pass_time(2 * TTL)
             gate.open()
             first = client.response()
         assert_replay(post(sidecar, fields=alice), first)

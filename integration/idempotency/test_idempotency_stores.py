@@ -227,7 +227,7 @@ def test_log_store_warns_when_filling_and_then_evicts_oldest_responses():
 
 
 @pytest.mark.slow
-def test_a_full_store_in_memory_refuses_keys_and_later_names_the_window_that_remains():
+def test_a_full_store_in_memory_refuses_keys_and_later_names_the_ttl_that_remains():
     with StoreKind("memory", movable_clock=True, max_memory="1MiB") as store, \
          endpoints(numbered()) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
         post_until_store_fails(sidecar)

@@ -10,7 +10,7 @@ from harness.sidecar import wait_until
 from harness.traffic.resilience import Gate, Turns, closes, endpoints, heads, status
 
 OLD, NEW = [("Authorization", "Bearer old")], [("Authorization", "Bearer new")]
-BOOKS = status(201, b"secret", [(b"X-Secret", b"1")])
+SUCCEEDS = status(201, b"secret", [(b"X-Secret", b"1")])
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -28,7 +28,7 @@ def post_to(sidecar, key, host, fields=(), body=b"amount=1"):
 @pytest.mark.parametrize("host, fields", [("test", NEW), ("test", []), ("test", [*OLD, ("Cookie", "lb=2")]),
                                           ("other", OLD), ("10.0.0.1", OLD)])
 def test_a_retry_with_other_credentials_is_refused_and_learns_nothing(subject, host, fields):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         first = post(sidecar, key, fields=OLD)
         refusal = post_to(sidecar, key, host, fields)
@@ -48,7 +48,7 @@ def test_the_logged_id_of_a_rejected_retry_finds_the_original_request(subject):
         return wait_until(lambda: [line["key_id"] for line in sidecar.access_lines()
                                    if line["request_id"] == request_id])[0]
 
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         first, retry = post(sidecar, key, fields=OLD), post(sidecar, key, fields=NEW)
         problem_of(retry, 409, "other-credentials")
@@ -59,7 +59,7 @@ def test_the_logged_id_of_a_rejected_retry_finds_the_original_request(subject):
 
 
 def test_letter_case_and_port_of_the_host_make_no_difference(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         first = post_to(sidecar, key, "Test:80")
         for host in ("test", "TEST", "test:80", "test:443", "test:8080"):
@@ -68,7 +68,7 @@ def test_letter_case_and_port_of_the_host_make_no_difference(subject):
 
 
 def test_another_request_with_other_credentials_is_another_callers_key(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         assert post(sidecar, key, fields=OLD).status == 201
         assert post(sidecar, key, fields=NEW, body=b"amount=2").status == 201
@@ -76,7 +76,7 @@ def test_another_request_with_other_credentials_is_another_callers_key(subject):
 
 
 def test_a_scope_entry_other_than_credentials_separates_callers_fully(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar = subject.serve(app.port, idempotency={"scope": ["credentials", "header:X-Shop"]})
         key = fresh_key()
         assert [post(sidecar, key, fields=[*OLD, ("X-Shop", shop)]).status for shop in "ab"] == [201, 201]
@@ -85,7 +85,7 @@ def test_a_scope_entry_other_than_credentials_separates_callers_fully(subject):
 
 
 def test_the_host_separates_callers_fully_if_the_scope_names_it(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar = subject.serve(app.port, idempotency={"scope": ["credentials", "header:Host"]})
         key = fresh_key()
         assert ([post_to(sidecar, key, host).status for host in "aba"], heads(app)) == ([201] * 3, 2)
@@ -94,7 +94,7 @@ def test_the_host_separates_callers_fully_if_the_scope_names_it(subject):
 @pytest.mark.parametrize("code, binds_all", [(400, False), (402, False), (422, False), (302, True),
                                              (408, True), (409, True), (500, True)])
 def test_a_stored_rejection_binds_only_its_own_credentials(subject, code, binds_all):
-    with endpoints(Turns(status(code), BOOKS)) as (app,):
+    with endpoints(Turns(status(code), SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         first = post(sidecar, key, fields=OLD)
         second = post(sidecar, key, fields=NEW)
@@ -105,7 +105,7 @@ def test_a_stored_rejection_binds_only_its_own_credentials(subject, code, binds_
 
 
 def test_key_with_unknown_outcome_binds_all_credentials(subject):
-    with endpoints(Turns(closes, BOOKS)) as (app,):
+    with endpoints(Turns(closes, SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         assert post(sidecar, key, fields=OLD).status == 502
         problem_of(post(sidecar, key, fields=NEW), 409, "other-credentials")
@@ -116,7 +116,7 @@ def test_key_with_unknown_outcome_binds_all_credentials(subject):
                                             (400, [201, 409, 409])])
 def test_duplicates_with_other_credentials_wait_for_the_first(subject, code, statuses):
     gate = Gate(status(code))
-    with endpoints(Turns(gate, BOOKS)) as (app,), contextlib.ExitStack() as stack:
+    with endpoints(Turns(gate, SUCCEEDS)) as (app,), contextlib.ExitStack() as stack:
         sidecar, key = subject.serve(app.port), fresh_key()
         first = stack.enter_context(posted(sidecar, key, fields=OLD))
         wait_until(lambda: gate.waiting == 1)
@@ -134,7 +134,7 @@ def test_one_merchant_never_gets_the_receipt_of_another(subject):
         fields = [("X-Merchant-Id", merchant), ("X-Merchant-Request-Id", attempt), ("X-Unheard-Of", attempt)]
         return post(sidecar, key, fields=fields, **options)
 
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         first = pay("ann", 1)
         assert_replay(pay("ann", 2), first)
@@ -147,7 +147,7 @@ def from_gateway(address, account="1"):
 
 
 def test_admin_ui_counts_refused_retries_and_names_the_compared_headers(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port, route_name="gateway"), fresh_key()
         post(sidecar, key, fields=from_gateway("192.0.2.1"))
         problem_of(post(sidecar, key, fields=from_gateway("192.0.2.2")), 409, "other-credentials")
@@ -160,7 +160,7 @@ def test_admin_ui_counts_refused_retries_and_names_the_compared_headers(subject)
 
 
 def test_admin_ui_counts_reused_keys(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port, route_name="reuse"), fresh_key()
         post(sidecar, key)
         problem_of(post(sidecar, key, body=b"amount=2"), 422, "reused")
@@ -171,7 +171,7 @@ def test_admin_ui_counts_reused_keys(subject):
 
 
 def test_ignore_headers_exempts_only_the_listed_account_header(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar = subject.serve(app.port, idempotency={"ignore_headers": ["x-fapi-customer-ip-address"]})
         key = fresh_key()
         first = post(sidecar, key, fields=from_gateway("192.0.2.1"))

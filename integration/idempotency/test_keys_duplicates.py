@@ -16,7 +16,7 @@ from harness.wire import RawClient
 
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYS = {"store": "keys"}
-BOOKS = status(201, b"booked")
+SUCCEEDS = status(201, b"booked")
 
 
 @pytest.fixture(scope="module")
@@ -28,13 +28,13 @@ def subject():
 
 @pytest.mark.parametrize("first, code", [(resets, 502), (status(503), 503)])
 def test_a_key_alone_allows_no_retry(subject, first, code):
-    with endpoints(Turns(first, BOOKS)) as (app,):
+    with endpoints(Turns(first, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, idempotency=KEYS, retry=GENEROUS_RETRY, more=STORE)
         assert (post(sidecar, fresh_key()).status, heads(app)) == (code, 1)
 
 
 def test_a_slow_payment_is_not_cut_by_per_try_timeout(subject):
-    gate = Gate(BOOKS)
+    gate = Gate(SUCCEEDS)
     with endpoints(gate, gate) as group:
         sidecar = subject.serve(*ports(group), idempotency=KEYS, more=STORE,
                                 retry={**GENEROUS_RETRY, "per_try_timeout": "50ms"})
@@ -51,7 +51,7 @@ def test_a_slow_payment_is_not_cut_by_per_try_timeout(subject):
 @pytest.mark.parametrize("key, more, attempts", [
     ("k", {}, 2), (None, {}, 1), ("k", {"headers": {"request": {"remove": ["Idempotency-Key"]}}}, 1)])
 def test_upstream_deduplicates_needs_no_store_but_a_key_that_is_passed_on(subject, key, more, attempts):
-    with endpoints(Turns(resets, BOOKS)) as (app,):
+    with endpoints(Turns(resets, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY, more=STORE,
                                 **more)
         assert (post(sidecar, key).status, heads(app)) == (201 if attempts == 2 else 502, attempts)
@@ -62,7 +62,7 @@ def test_upstream_deduplicates_needs_no_store_but_a_key_that_is_passed_on(subjec
     (MIB, 1, 201, 2), (2 * MIB, 1, 502, 1), (10, 2, 502, 2)])
 def test_mebibyte_body_is_resent_once_outside_the_budget(subject, store, size, breaks, code, attempts):
     body = random.Random(1).randbytes(size)
-    with endpoints(Turns(*[resets] * breaks, BOOKS)) as (app,):
+    with endpoints(Turns(*[resets] * breaks, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True, more=STORE, **store,
                                 retry={"budget": {"ratio": 0.0, "min_per_second": 0}})
         assert post(sidecar, fresh_key(), body=body).status == code
@@ -73,7 +73,7 @@ def test_mebibyte_body_is_resent_once_outside_the_budget(subject, store, size, b
     (502, b"connection_refused", 2), (503, b"destination_unavailable", 2),
     (503, b"connection_limit_reached", 1)])
 def test_a_request_leaves_a_dead_replica_but_no_overloaded_one_without_retry(subject, code, error, attempts):
-    turns = Turns(status(code, fields=[(b"Proxy-Status", b"next; error=" + error)]), BOOKS)
+    turns = Turns(status(code, fields=[(b"Proxy-Status", b"next; error=" + error)]), SUCCEEDS)
     with endpoints(turns, turns) as group:
         sidecar = subject.serve(*ports(group), upstream_deduplicates=True, more=STORE)
         assert post(sidecar, fresh_key()).status == (201 if attempts == 2 else code)
@@ -89,7 +89,7 @@ def test_a_body_that_is_cut_on_its_way_is_resent_whole(subject, method):
         exchange.connection.wire.wait_for(body[100_000:100_020])
         exchange.connection.reset()
 
-    with endpoints(Turns(resets_midway, BOOKS)) as (app,):
+    with endpoints(Turns(resets_midway, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True, more=STORE)
         with RawClient(sidecar.port) as client:
             client.send(request[:200_000])
@@ -100,7 +100,7 @@ def test_a_body_that_is_cut_on_its_way_is_resent_whole(subject, method):
 
 def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject):
     """The service's sidecar trusts the caller's deadline, so that deadline must outlast the first attempt."""
-    gate = Gate(BOOKS)
+    gate = Gate(SUCCEEDS)
     keyed = route(cluster="app", idempotency=KEYS) + STORE
     with (endpoints(gate) as (app,),
           Sidecar(keyed + cluster("app", app.port), inbound={"trust_forwarded": True}) as service):
@@ -114,7 +114,7 @@ def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject):
 
 
 def test_a_caller_with_a_store_does_not_keep_the_services_request_to_retry(subject):
-    gate, key = Gate(BOOKS), fresh_key()
+    gate, key = Gate(SUCCEEDS), fresh_key()
     keyed = route(cluster="app", idempotency={**KEYS, "in_flight": "conflict"}) + STORE
     with endpoints(gate) as (app,), Sidecar(keyed + cluster("app", app.port)) as service:
         caller = subject.serve(service.port, idempotency=KEYS, upstream_deduplicates=True, more=STORE,

@@ -22,7 +22,7 @@ from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, ec
 from harness.wire import RawClient, Truncated
 
 STORE = '[store.keys]\nkind = "memory"\n'
-BOOKS = status(201, b"booked")
+SUCCEEDS = status(201, b"booked")
 HASTY = [("Outrider-Deadline-Ms", "200")]
 LATE = "outrider_idempotency_late_responses_total"
 
@@ -76,7 +76,7 @@ LIMITS = {
 @pytest.mark.parametrize("limit", LIMITS)
 def test_a_late_response_is_stored(serve, subject, limit):
     keys, fields = LIMITS[limit]
-    with endpoints(gate := Gate(BOOKS)) as (app,):
+    with endpoints(gate := Gate(SUCCEEDS)) as (app,):
         sidecar = serve(app.port, **keys)
         key = time_out(sidecar, fields=fields)
         assert post(sidecar, key, fields=HASTY).status in (409, 504)
@@ -100,7 +100,7 @@ def test_a_late_response_over_http2_is_stored(serve, limit):
 
 
 def test_a_retry_waits_for_the_late_response_even_after_a_reload(serve):
-    with endpoints(gate := Gate(BOOKS), echo) as (app, successor):
+    with endpoints(gate := Gate(SUCCEEDS), echo) as (app, successor):
         key = time_out(serve(app.port))
         sidecar = serve(successor.port, cluster_keys={"name": "other"})
         with posted(sidecar, key) as retry:
@@ -137,7 +137,7 @@ def test_an_upstream_that_reads_late_gets_the_whole_request(serve):
 
 
 def test_a_keyed_read_is_not_pipelined(serve):
-    with endpoints(gate := Gate(BOOKS)) as (app,):
+    with endpoints(gate := Gate(SUCCEEDS)) as (app,):
         sidecar = serve(app.port, idempotency={"methods": ["GET"]}, retry={"on": ["reset"]},
                         cluster_keys={"read_timeout": "100ms", "pipelining": {}})
         key = time_out(sidecar, fields=[], method="GET", body=None)
@@ -210,7 +210,7 @@ def test_a_refusal_that_stalls_has_no_late_attempt(serve, head_is_late):
 
 
 def test_the_attempt_of_a_client_that_left_outlasts_the_timeout(serve):
-    with endpoints(gate := Gate(BOOKS)) as (app,):
+    with endpoints(gate := Gate(SUCCEEDS)) as (app,):
         sidecar, key = serve(app.port, timeout="1s"), fresh_key()
         with posted(sidecar, key, "/left") as client:
             wait_until(lambda: gate.waiting == 1)
@@ -224,7 +224,7 @@ def test_the_attempt_of_a_client_that_left_outlasts_the_timeout(serve):
 @pytest.mark.parametrize("script, state", [
     (resets, "unknown"), (status(503), "done"), (status(503, fields=[(b"Retry-After", b"0")]), "absent")])
 def test_no_retry_follows_a_late_attempt(serve, script, state):
-    with endpoints(Turns(gate := Gate(script), BOOKS)) as (app,):
+    with endpoints(Turns(gate := Gate(script), SUCCEEDS)) as (app,):
         sidecar = serve(app.port, upstream_deduplicates=True, retry={**GENEROUS_RETRY, "attempts": 3})
         key = time_out(sidecar)
         gate.open()
@@ -246,7 +246,7 @@ def test_a_late_refusal_of_the_stream_releases_the_key(serve):
     {"retry": {**GENEROUS_RETRY, "attempts": 2}, "cluster_keys": {"read_timeout": "300ms"}}],
     ids=["per_try_timeout", "read_timeout"])
 def test_the_second_attempt_may_be_the_late_one(serve, keys):
-    with endpoints(Turns(silent, gate := Gate(BOOKS))) as (app,):
+    with endpoints(Turns(silent, gate := Gate(SUCCEEDS))) as (app,):
         sidecar = serve(app.port, upstream_deduplicates=True, **keys)
         key = time_out(sidecar, fields=[])
         gate.open()
@@ -256,7 +256,7 @@ def test_the_second_attempt_may_be_the_late_one(serve, keys):
 
 def test_a_callers_sidecar_does_not_store_the_timeout_of_the_services_sidecar(serve):
     keyed = route(cluster="app", idempotency={"store": "keys"}) + STORE
-    with (endpoints(gate := Gate(BOOKS)) as (app,),
+    with (endpoints(gate := Gate(SUCCEEDS)) as (app,),
           Sidecar(keyed + cluster("app", app.port, read_timeout="100ms")) as service):
         caller, key = serve(service.port, upstream_deduplicates=True), fresh_key()
         assert post(caller, key).status == 504
@@ -266,7 +266,7 @@ def test_a_callers_sidecar_does_not_store_the_timeout_of_the_services_sidecar(se
 
 def test_a_proxys_timeout_releases_no_key_that_the_upstream_did_not_get(serve):
     timeout = status(504, fields=[(b"Proxy-Status", b"next; error=http_response_timeout")])
-    with endpoints(Turns(timeout, BOOKS)) as (app,):
+    with endpoints(Turns(timeout, SUCCEEDS)) as (app,):
         sidecar = serve(app.port, upstream_deduplicates=True,
                         headers={"request": {"remove": ["Idempotency-Key"]}})
         key = fresh_key()
@@ -360,7 +360,7 @@ def test_a_late_attempt_gives_its_connection_to_another_endpoint(serve):
 
 
 def test_a_late_attempt_keeps_its_connection_while_its_endpoint_is_busy(serve):
-    with endpoints(Turns(gate := Gate(BOOKS), echo)) as (app,):
+    with endpoints(Turns(gate := Gate(SUCCEEDS), echo)) as (app,):
         sidecar = serve(app.port, cluster_keys={"limits": {"max_connections": 1}})
         key = time_out(sidecar)
         with RawClient(sidecar.port) as client:
@@ -381,7 +381,7 @@ def test_a_late_attempt_gives_its_connection_up_after_read_timeout(serve):
 
 
 def test_late_responses_do_not_keep_a_slow_endpoint_from_being_ejected(serve):
-    with endpoints(gate := Gate(BOOKS), gate) as group:
+    with endpoints(gate := Gate(SUCCEEDS), gate) as group:
         sidecar = serve(*ports(group),
                         cluster_keys={"read_timeout": "50ms", "outlier": {"consecutive_failures": 2}})
         for ejected in (0, 0, 1):
@@ -396,7 +396,7 @@ def test_late_responses_do_not_keep_a_slow_endpoint_from_being_ejected(serve):
 
 
 def test_the_clients_status_is_counted_logged_and_traced_once_and_at_once(serve, subject):
-    with endpoints(Turns(gate := Gate(BOOKS), echo)) as (app,), Collector() as collector:
+    with endpoints(Turns(gate := Gate(SUCCEEDS), echo)) as (app,), Collector() as collector:
         trace = f'[trace]\nendpoint = "127.0.0.1:{collector.port}"\nsample = 1.0\n'
         sidecar, key = serve(app.port, cluster_keys={"read_timeout": "300ms"}, more=trace), fresh_key()
         with RawClient(sidecar.port) as client:
@@ -414,7 +414,7 @@ def test_the_clients_status_is_counted_logged_and_traced_once_and_at_once(serve,
 
 
 def test_a_pause_waits_for_a_late_response(serve):
-    with endpoints(Turns(gate := Gate(BOOKS), echo)) as (app,):
+    with endpoints(Turns(gate := Gate(SUCCEEDS), echo)) as (app,):
         sidecar = serve(app.port)
         key = time_out(sidecar)
         with Pause(sidecar) as pause:
@@ -428,7 +428,7 @@ def test_a_pause_waits_for_a_late_response(serve):
 @pytest.mark.parametrize("responds", [True, False])
 def test_a_drain_waits_for_a_late_response_within_its_timeout(responds):
     drain = {"timeout": "60s" if responds else "100ms"}
-    with StoreKind("log") as store, endpoints(gate := Gate(BOOKS)) as (app,), \
+    with StoreKind("log") as store, endpoints(gate := Gate(SUCCEEDS)) as (app,), \
             sidecar_with(store, keyed_body(app.port, timeout="200ms"), drain=drain) as sidecar:
         key = time_out(sidecar)
         sidecar.signal(signal.SIGTERM)

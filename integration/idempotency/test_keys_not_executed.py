@@ -11,7 +11,7 @@ from harness.sidecar import route, wait_until
 from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, resets, status
 
 LATER = [(b"Retry-After", b"0")]
-BOOKS = status(201, b"booked")
+SUCCEEDS = status(201, b"booked")
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -24,7 +24,7 @@ def subject(request):
 
 def test_by_default_the_retry_after_a_refusal_is_executed(subject):
     codes = [307, 308, 401, 403, 404, 405, 421, 425, 429]
-    with endpoints(Turns(*map(status, codes), status(503, fields=LATER), BOOKS)) as (app,):
+    with endpoints(Turns(*map(status, codes), status(503, fields=LATER), SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         for code in [*codes, 503]:
             response = post(sidecar, key)
@@ -38,13 +38,13 @@ def test_by_default_the_retry_after_a_refusal_is_executed(subject):
 @pytest.mark.parametrize("listed, code, released", [
     ([], 429, False), (["4xx"], 400, True), (["4xx"], 500, False), (["5xx"], 429, False), ([503], 503, True)])
 def test_a_list_in_the_file_replaces_the_default(subject, listed, code, released):
-    with endpoints(Turns(status(code), BOOKS)) as (app,):
+    with endpoints(Turns(status(code), SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency={"not_executed": listed}), fresh_key()
         assert [post(sidecar, key).status for _ in range(2)] == [code, 201 if released else code]
 
 
 def test_a_refusal_above_max_response_releases_its_key_too(subject):
-    with endpoints(Turns(status(404, b"x" * 5000), BOOKS)) as (app,):
+    with endpoints(Turns(status(404, b"x" * 5000), SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency={"max_response": "1KiB"}), fresh_key()
         assert [post(sidecar, key).body for _ in range(2)] == [b"x" * 5000, b"booked"]
 
@@ -60,7 +60,7 @@ def test_the_head_of_a_refusal_releases_the_key(subject, idempotency):
         assert gate.event.wait(DEADLINE)
         exchange.send(b"b" * 2000)
 
-    with endpoints(Turns(stalls_in_refusal, BOOKS)) as (app,):
+    with endpoints(Turns(stalls_in_refusal, SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=idempotency), fresh_key()
         with posted(sidecar, key) as refused:
             wait_until(lambda: heads(app) == 1)
@@ -71,7 +71,7 @@ def test_the_head_of_a_refusal_releases_the_key(subject, idempotency):
 
 
 def test_after_a_release_one_waiting_duplicate_is_executed_and_the_others_go_on_waiting(subject):
-    refusal, booking = Gate(status(429)), Gate(BOOKS)
+    refusal, booking = Gate(status(429)), Gate(SUCCEEDS)
     with endpoints(Turns(refusal, booking)) as (app,), contextlib.ExitStack() as stack:
         sidecar, key = subject.serve(app.port), fresh_key()
         first = stack.enter_context(posted(sidecar, key))

@@ -46,7 +46,7 @@ def test_a_store_keeps_its_identity_as_long_as_its_keys(kind, shop):
 
 
 @pytest.mark.parametrize("kind", SHARED)
-def test_an_emptied_store_goes_on_with_an_alert_for_one_window(kind, shop):
+def test_an_emptied_store_goes_on_with_an_alert_for_one_ttl(kind, shop):
     with StoreKind(kind) as store, sidecar_with(store, keyed_body(shop.port)) as sidecar:
         before = store_page(sidecar)["identity"]
         if store.redis:

@@ -9,7 +9,7 @@ import psycopg2
 import pytest
 
 from harness.clock import DEADLINE
-from harness.idempotency.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key,
+from harness.idempotency.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, TTL, Key,
                                             assert_one_booking_each, count_unknown, listed)
 from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
 from harness.sidecar import wait_until
@@ -95,7 +95,7 @@ def result_and(key, column):
 # ---- the rules of all stores -------------------------------------------------------------------------------
 
 
-def test_a_response_is_replayed_for_the_same_request_until_the_window_ends(sidecar, later):
+def test_a_response_is_replayed_for_the_same_request_until_the_ttl_ends(sidecar, later):
     key = Key(sidecar)
     first = key.claim()
     assert (first.result, first.fence, first.reexecution) == ("claimed", None, False)
@@ -104,7 +104,7 @@ def test_a_response_is_replayed_for_the_same_request_until_the_window_ends(sidec
     assert key.complete(first) == "stored"
     assert key.complete(first, body=b"sent again") == "stored"
     assert key.settle(first, "released") == key.settle(first, "aborted") == "lost"
-    later(WINDOW - 100)
+    later(TTL - 100)
     replay = key.claim()
     assert (replay.result, replay.status, replay.headers, replay.body) == ("replay", 201, b"head", b"body")
     later(100)
@@ -146,7 +146,7 @@ def test_renewals_end_at_attempt_end_and_after_a_report(sidecar, later):
     assert result_and(cut, "cause") == ("unknown", "aborted")
     later(LEASE)
     assert (result_and(key, "cause"), key.view().cause) == (("unknown", "unreported"), "lease_passed")
-    assert key.renew(claim, lease=WINDOW) == "renewed"
+    assert key.renew(claim, lease=TTL) == "renewed"
     assert key.claim().result == "in_flight"
     assert key.view().lease_end == key.view().attempt_end == key.view().claimed + ATTEMPT * SECOND
     later(ATTEMPT - LEASE)
@@ -233,10 +233,10 @@ def test_force_frees_a_done_key_with_its_operation_but_no_key_that_may_still_run
     assert cut.resolve(False, force=True) == "resolved"
 
 
-def test_a_window_can_count_from_the_response(sidecar, later):
+def test_a_ttl_can_count_from_the_response(sidecar, later):
     done, cut = Key(sidecar, from_response=True), Key(sidecar, from_response=True)
-    claim = done.claim(window=100)
-    cut.settle(cut.claim(window=100), "aborted")
+    claim = done.claim(ttl=100)
+    cut.settle(cut.claim(ttl=100), "aborted")
     later(300)
     assert done.complete(claim) == "stored"
     later(50)
@@ -389,7 +389,7 @@ def test_a_retry_revokes_a_claim_only_after_its_lease(sidecar, app, later, calle
     mark(app, retry)
 
 
-def test_a_claim_from_before_fence_stays_unknown(sidecar, later):
+def test_a_claim_from_before_exactly_once_stays_unknown(sidecar, later):
     key = Key(sidecar)
     key.claim()
     later(ATTEMPT)
@@ -431,7 +431,7 @@ def test_no_statement_of_a_sidecar_waits_for_an_open_mark(server, sidecar, app, 
     key, expired = Key(sidecar, "fence"), Key(sidecar)
     claim = key.claim()
     expired.claim()
-    later(WINDOW)
+    later(TTL)
     mark(app, claim, commit=False)
     assert key.claim().result == key.but(caller="bob").claim().result == "in_flight"
     assert key.complete(claim) == key.resolve(False) == "busy"
@@ -543,7 +543,7 @@ def test_a_changed_retry_runs_only_if_the_first_cannot_commit(sidecar, app, late
         assert key.but(request="pay 2").claim().result == "other_credentials"
     else:
         assert retry.cause == key.id.hex()
-    later(WINDOW)
+    later(TTL)
     assert key.but(caller="eve", request="pay 3").claim().result == "claimed"
 
 
@@ -727,7 +727,7 @@ def test_expired_keys_are_deleted_in_batches(sidecar, owner, later):
     for _ in range(5):
         key = Key(sidecar)
         key.renew(key.claim())
-    later(WINDOW)
+    later(TTL)
     live = Key(sidecar)
     claim = live.claim()
     live.renew(claim)

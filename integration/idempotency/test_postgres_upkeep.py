@@ -6,7 +6,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.idempotency.key_schema import LEASE, WINDOW, Key, count_unknown, keep_up, listed
+from harness.idempotency.key_schema import LEASE, TTL, Key, count_unknown, keep_up, listed
 from harness.idempotency.keyed import listed as listed_by_command
 from harness.idempotency.postgres import MISSING, Postgres, query
 from harness.idempotency.postgres_store import sidecar_on
@@ -145,7 +145,7 @@ def test_a_row_that_the_deletion_has_passed_is_deleted_later(server, session):
 
 
 def test_the_deletion_follows_a_clock_that_was_set_back(server, session):
-    for ahead in WINDOW, 0:
+    for ahead in TTL, 0:
         server.advance_clock(ahead)
         add_lost_claims(session, 1, "outrider.clock()")
         keep_up(session)

@@ -24,7 +24,7 @@ from harness.traffic.resilience import Gate, Turns, closes, endpoints, heads, st
 
 TIMEOUT = 30
 ATTEMPT = TIMEOUT + 60
-BOOKS = status(201, b"booked")
+SUCCEEDS = status(201, b"booked")
 HTML = [("Accept", "text/html")]
 
 every_store = pytest.mark.parametrize("subject", ALL_KINDS, indirect=True)
@@ -92,7 +92,7 @@ def seconds(time):
 
 @every_store
 def test_the_list_names_unknown_outcome_keys_and_no_credentials(subject):
-    with endpoints(Turns(closes, BOOKS)) as (app,):
+    with endpoints(Turns(closes, SUCCEEDS)) as (app,):
         sidecar, lost, done = subject.serve(app.port), fresh_key("a/b?c=%"), fresh_key()
         response = post(sidecar, lost, fields=[("Authorization", "Bearer hunter2")])
         assert (response.status, post(sidecar, done).status) == (502, 201)
@@ -113,7 +113,7 @@ def test_a_key_names_its_request_and_the_list_selects_by_that(subject):
     def selected(*words):
         return {entry["key"] for entry in listed(sidecar, "--service", service, *words)}
 
-    with endpoints(Turns(closes, status(500), status(503), BOOKS)) as (app,):
+    with endpoints(Turns(closes, status(500), status(503), SUCCEEDS)) as (app,):
         service, long_path = fresh_key("shop"), "/" + "x" * 200
         sidecar = subject.serve(app.port, idempotency={"namespace": service})
         lost = cut(sidecar, target="/orders/7/refund?token=hunter2", method="PATCH")
@@ -156,7 +156,7 @@ def test_operator_can_supply_the_response_for_retries(subject, tmp_path):
 
 @shared
 def test_a_client_may_retry_until_attempt_end_if_only_the_lease_has_passed(subject):
-    with endpoints(gate := Gate(BOOKS)) as (app,):
+    with endpoints(gate := Gate(SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         with posted(sidecar, key):
             wait_until(lambda: gate.waiting == 1)
@@ -185,7 +185,7 @@ def test_a_key_that_was_executed_is_never_executed_again(subject):
 
 @every_store
 def test_a_key_that_was_not_executed_is_freed_after_attempt_end(subject):
-    with endpoints(Turns(closes, closes, BOOKS)) as (app,):
+    with endpoints(Turns(closes, closes, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port)
         key, other = (cut(sidecar, fields=[("Authorization", "old")]) for _ in range(2))
         subject.store.pass_time(TIMEOUT + 10)
@@ -206,7 +206,7 @@ def test_a_key_that_was_not_executed_is_freed_after_attempt_end(subject):
 
 @every_store
 def test_only_an_unknown_outcome_key_is_resolved(subject):
-    gate = Gate(BOOKS)
+    gate = Gate(SUCCEEDS)
     with endpoints(gate) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
 
@@ -227,7 +227,7 @@ def test_only_an_unknown_outcome_key_is_resolved(subject):
 
 @every_store
 def test_force_frees_a_stored_failure_and_no_request_that_may_still_run(subject):
-    gate = Gate(BOOKS)
+    gate = Gate(SUCCEEDS)
     with endpoints(Turns(status(500), status(500), closes, gate)) as (app,):
         sidecar, key, other, running = subject.serve(app.port), fresh_key(), fresh_key(), fresh_key()
         assert [post(sidecar, one).status for one in (key, other)] == [500, 500]
@@ -271,7 +271,7 @@ def test_a_key_of_several_entries_changes_nothing(subject):
 
 @every_store
 def test_reexecution_waits_for_attempt_end(subject):
-    with endpoints(Turns(closes, BOOKS)) as (app,):
+    with endpoints(Turns(closes, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute", "in_flight": "conflict"})
         key = cut(sidecar)
         problem_of(post(sidecar, key), 409, "in-flight")
@@ -284,7 +284,7 @@ def test_reexecution_waits_for_attempt_end(subject):
 
 @every_store
 def test_before_a_unique_index_each_retry_runs_at_once_and_no_5xx_is_stored(subject):
-    with endpoints(Turns(closes, closes, status(500), status(429), BOOKS)) as (app,):
+    with endpoints(Turns(closes, closes, status(500), status(429), SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute"}, upstream_deduplicates=True)
         key = fresh_key()
         for code in 502, 500, 429:
@@ -306,8 +306,8 @@ def test_a_reexecution_waits_if_the_upstream_does_not_get_the_key(subject):
 
 
 @every_store
-def test_a_key_lasts_for_its_window_and_at_least_until_attempt_end(subject):
-    with endpoints(BOOKS) as (app,):
+def test_a_key_lasts_for_its_ttl_and_at_least_until_attempt_end(subject):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port, idempotency={"ttl": f"{TIMEOUT + 10}s"}), fresh_key()
         first = post(sidecar, key)
         subject.store.pass_time(TIMEOUT + 10)
@@ -497,7 +497,7 @@ def test_a_redis_that_may_lose_keys_is_a_problem():
 
 @durable
 def test_keys_and_resolutions_survive_kill_9(subject):
-    with endpoints(Turns(closes, closes, closes, status(429), BOOKS)) as (app,):
+    with endpoints(Turns(closes, closes, closes, status(429), SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port)
         unknown, executed, not_executed = (cut(sidecar) for _ in range(3))
         assert post(sidecar, released := fresh_key()).status == 429
@@ -516,7 +516,7 @@ def test_keys_and_resolutions_survive_kill_9(subject):
 
 @durable
 def test_kill_9_while_the_service_is_processing(subject):
-    gate = Gate(BOOKS)
+    gate = Gate(SUCCEEDS)
     with endpoints(gate) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         with posted(sidecar, key):
@@ -539,7 +539,7 @@ def test_kill_9_while_the_service_is_processing(subject):
 @pytest.mark.slow
 @shared
 def test_sidecars_share_their_keys_and_report_those_of_a_killed_one(subject):
-    gate, never = Gate(BOOKS), Gate(closes)
+    gate, never = Gate(SUCCEEDS), Gate(closes)
     with endpoints(Turns(gate, never)) as (app,), \
          sidecar_with(subject.store, keyed_body(app.port, timeout=f"{TIMEOUT}s"), workers=2) as other:
         sidecar, key = subject.serve(app.port), fresh_key()
@@ -564,7 +564,7 @@ def test_sidecars_share_their_keys_and_report_those_of_a_killed_one(subject):
 
 @every_store
 def test_a_correction_replaces_a_rejection(subject):
-    with endpoints(Turns(status(400), status(402), BOOKS)) as (app,):
+    with endpoints(Turns(status(400), status(402), SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         for body, code in (b"typo", 400), (b"card=1", 402), (b"card=2", 201):
             first = post_as(sidecar, key, body=body)
@@ -589,7 +589,7 @@ def test_only_a_rejection_can_be_corrected(subject):
 
 @every_store
 def test_callers_may_share_a_uuid_on_an_ordinary_route(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port), str(uuid.uuid4())
         for user in "ann", "bob":
             assert post_as(sidecar, key, user, body=user.encode()).status == 201

@@ -18,7 +18,7 @@ from harness.wire import RawClient
 
 IN_BODY = {"key": ["json:/id"]}
 WEBHOOK = {**IN_BODY, "mode": "webhook"}
-BOOKS = status(202, b"a secret", [(b"Set-Cookie", b"session=secret")])
+SUCCEEDS = status(202, b"a secret", [(b"Set-Cookie", b"session=secret")])
 
 
 def subject_with(kind):
@@ -74,7 +74,7 @@ def test_a_grpc_call_is_no_delivery(subject):
 
 def test_only_a_2xx_keeps_the_key_and_a_replay_has_only_the_status(each_store):
     codes = [302, 400, 401, 409, 500, 503, 504]
-    with endpoints(Turns(*map(status, codes), BOOKS)) as (app,):
+    with endpoints(Turns(*map(status, codes), SUCCEEDS)) as (app,):
         sidecar, key = each_store.serve(app.port, idempotency=WEBHOOK), fresh_key()
 
         def deliver(n):
@@ -89,7 +89,7 @@ def test_only_a_2xx_keeps_the_key_and_a_replay_has_only_the_status(each_store):
 
 def test_a_genuine_delivery_that_waits_behind_a_forgery_is_executed(each_store):
     refusal = Gate(status(400))
-    with endpoints(Turns(refusal, BOOKS)) as (app,), contextlib.ExitStack() as stack:
+    with endpoints(Turns(refusal, SUCCEEDS)) as (app,), contextlib.ExitStack() as stack:
         sidecar, key = each_store.serve(app.port, idempotency=WEBHOOK), fresh_key()
         forgery = stack.enter_context(posted(sidecar, body=event(key)))
         wait_until(lambda: refusal.waiting == 1)
@@ -104,7 +104,7 @@ def test_a_genuine_delivery_that_waits_behind_a_forgery_is_executed(each_store):
 
 
 def test_a_cut_delivery_holds_its_key_until_attempt_end(each_store):
-    with endpoints(Turns(resets, BOOKS)) as (app,):
+    with endpoints(Turns(resets, SUCCEEDS)) as (app,):
         sidecar, key = each_store.serve(app.port, idempotency=WEBHOOK, timeout="100s"), fresh_key()
         assert post(sidecar, body=event(key)).status == 502
         again = post(sidecar, body=event(key))
@@ -114,7 +114,7 @@ def test_a_cut_delivery_holds_its_key_until_attempt_end(each_store):
 
 
 def test_delivery_that_waits_too_long_is_told_to_retry(subject):
-    slow = Gate(BOOKS)
+    slow = Gate(SUCCEEDS)
     with endpoints(slow) as (app,):
         sidecar, key = subject.serve(app.port, idempotency={**WEBHOOK, "wait_timeout": "1ms"}), fresh_key()
         with posted(sidecar, body=event(key)) as first:
@@ -130,14 +130,14 @@ def test_a_refusal_that_is_cut_short_frees_the_key(subject):
         exchange.send(b"HTTP/1.1 401 No\r\nContent-Length: 100\r\n\r\nbad sig")
         exchange.connection.half_close()
 
-    with endpoints(Turns(cuts_refusal, BOOKS)) as (app,):
+    with endpoints(Turns(cuts_refusal, SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=WEBHOOK), fresh_key()
         assert [post(sidecar, body=event(key)).status for _ in range(2)] == [502, 202]
 
 
 def test_a_forger_who_does_not_read_a_large_refusal_holds_no_key(subject):
     page = b"x" * (8 << 20)  # more than the socket buffers hold
-    with endpoints(Turns(status(401, page), BOOKS)) as (app,):
+    with endpoints(Turns(status(401, page), SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=WEBHOOK), fresh_key()
         with posted(sidecar, body=event(key)) as forger:
             wait_until(lambda: heads(app) == 1)
@@ -147,7 +147,7 @@ def test_a_forger_who_does_not_read_a_large_refusal_holds_no_key(subject):
 
 @pytest.mark.parametrize("key_at", ["json:/id", "header:Idempotency-Key"])
 def test_an_unfinished_forgery_holds_no_key(subject, key_at):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port, idempotency={**WEBHOOK, "key": [key_at]}), fresh_key()
         with RawClient(sidecar.port) as forger:
             forger.send(post_bytes(key, body=event(key) + b" ", fields=[("Expect", "100-continue")])[:-1])
@@ -156,7 +156,7 @@ def test_an_unfinished_forgery_holds_no_key(subject, key_at):
 
 
 def test_which_parts_of_a_delivery_form_its_key(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         scope = ["credentials", "header:X-Shop"]
         sidecar, key = subject.serve(app.port, idempotency={**WEBHOOK, "scope": scope}), fresh_key()
         others = [{}, {"host": "other"}, {"target": "/b"}, {"target": "/a?shop=2"}, {"method": "PATCH"},
@@ -210,7 +210,7 @@ def test_a_delivery_without_the_key_is_forwarded_and_counted_unless_required(sub
 
 
 def test_a_route_that_refuses_every_delivery_raises_an_alert(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar = subject.serve(app.port, route_name="strict", idempotency={**WEBHOOK, "require": True})
         for _ in range(3):
             problem_of(post(sidecar, body=b"{}"), 400, "missing")
@@ -220,7 +220,7 @@ def test_a_route_that_refuses_every_delivery_raises_an_alert(subject):
 
 
 def test_an_id_that_occurs_twice_is_refused_and_takes_no_key(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar = subject.serve(app.port, idempotency=WEBHOOK)
         problem = problem_of(post(sidecar, body=rb'{"id":"one","\u0069d":"two"}'), 400, "malformed")
         assert "json:/id occurs more than once" in problem["detail"]
@@ -231,7 +231,7 @@ def test_an_id_that_occurs_twice_is_refused_and_takes_no_key(subject):
 
 
 def test_key_in_the_body_follows_the_rules_of_a_key_header(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=IN_BODY), fresh_key()
         first = post(sidecar, body=event(key))
         assert_replay(post(sidecar, body=event(key)), first)
@@ -244,7 +244,7 @@ def test_key_in_the_body_follows_the_rules_of_a_key_header(subject):
 
 @pytest.mark.parametrize("has_key", [True, False])
 def test_a_post_is_retried_exactly_if_its_body_has_a_key(subject, has_key):
-    with endpoints(Turns(resets, BOOKS)) as (app,):
+    with endpoints(Turns(resets, SUCCEEDS)) as (app,):
         sidecar = subject.serve(app.port, idempotency=IN_BODY, upstream_deduplicates=True,
                                 retry=GENEROUS_RETRY)
         response = post(sidecar, "no key of this route", body=event(fresh_key() if has_key else None))
@@ -252,7 +252,7 @@ def test_a_post_is_retried_exactly_if_its_body_has_a_key(subject, has_key):
 
 
 def test_the_timeout_limits_the_wait_for_the_body(subject):
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar = subject.serve(app.port, idempotency=IN_BODY, timeout="50ms")
         with RawClient(sidecar.port) as client:
             client.send(post_bytes(body=event("slow"))[:-1])
@@ -262,7 +262,7 @@ def test_the_timeout_limits_the_wait_for_the_body(subject):
 
 @pytest.mark.needs("namespaces")
 def test_a_body_whose_values_would_exceed_the_budget_is_not_parsed(tmp_path):
-    with StoreKind("memory") as store, endpoints(BOOKS) as (app,), \
+    with StoreKind("memory") as store, endpoints(SUCCEEDS) as (app,), \
             sidecar_with(store, keyed_body(app.port, WEBHOOK), prefix=memory_limit(tmp_path, 170)) as sidecar:
         problem_of(post(sidecar, body=b"[" + b"1," * (5 << 20) + b"1]"), 503, "busy")
         assert post(sidecar, body=event("small")).status == 202
@@ -292,7 +292,7 @@ def test_a_retry_may_have_another_multipart_boundary(subject, idempotency):
         return post(sidecar, key, body=body.encode(),
                     fields=[("Content-Type", f"multipart/form-data; boundary={boundary}")])
 
-    with endpoints(BOOKS) as (app,):
+    with endpoints(SUCCEEDS) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=idempotency), fresh_key()
         assert upload("one", "a").status == 202
         assert upload("another", "a").one("idempotent-replayed")

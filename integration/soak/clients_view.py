@@ -312,14 +312,14 @@ class Run:
             with self.lock:
                 self.responses["none"] += 1
             return None
-        self._judge(transfer, response)
+        self._check_response(transfer, response)
         transfer.note(began, f"sidecar {number}", response.status, response.body)
         if response.closes:
             client.close()
             return None
         return client
 
-    def _judge(self, transfer, response):
+    def _check_response(self, transfer, response):
         with self.lock:
             self.responses[response.status] += 1
             if response.all("idempotent-replayed"):

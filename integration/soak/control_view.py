@@ -89,7 +89,7 @@ def settle(world, history):
         raise AssertionError(f"{failure}; last seen {seen}\n{logs}") from None
 
 
-def judge(world, history, watchers, holders, compacted, options):
+def evaluate(world, history, watchers, holders, compacted, options):
     """Returns the violations."""
     def left():
         try:
@@ -173,7 +173,7 @@ def check(options):
             client.thread.join(DEADLINE)
             if client.error:
                 raise client.error
-        found = found or judge(world, history, watchers, holders, compactor.asked, options)
+        found = found or evaluate(world, history, watchers, holders, compactor.asked, options)
         over.set()
         return {
             "seed": options.seed,

@@ -150,7 +150,7 @@ class World(contextlib.ExitStack):
             if began > self.down_until and not hasattr(error, "response"):  # a timeout may truncate a body
                 raise
 
-    def judge(self, write, response):
+    def evaluate(self, write, response):
         self.outcomes.append(f"{write.kind} {response.status}")
         assert set(NAME.findall(f"{response.fields} {response.body}")) <= {write.name}, (write, response)
         if response.status == 400:
@@ -175,7 +175,7 @@ class World(contextlib.ExitStack):
             is_keyed = rng.random() < 0.4
             for _ in range(3 if is_keyed else 1):
                 if response := self.send(rng, write, is_keyed):
-                    self.judge(write, response)
+                    self.evaluate(write, response)
                     if response.status <= 400 and rng.random() < 0.7:
                         break
 

@@ -172,9 +172,9 @@ class World(contextlib.ExitStack):
             if vanishes:
                 client.send(rng.choice([data, data, data[:-3]]))
                 return clock.sleep(rng.choice([0, 0.002, 0.02, 0.5]))
-            return self.judge(operation, caller, client.request(data, b"POST"))
+            return self.evaluate(operation, caller, client.request(data, b"POST"))
 
-    def judge(self, operation, caller, response):
+    def evaluate(self, operation, caller, response):
         _, mode, key = operation
         outcome = str(response.status)
         if b"urn:outrider:idempotency:" in response.body:

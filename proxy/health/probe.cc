@@ -83,7 +83,7 @@ struct ProbeOutcome {
     std::string reason{};
 };
 
-ProbeOutcome judge_failed_probe(const http::FetchFailure& failure) {
+ProbeOutcome evaluate_failed_probe(const http::FetchFailure& failure) {
     using Kind = http::FetchFailure::Kind;
     if (failure.kind == Kind::kDeadline) return {ProbeResult::kTimedOut, failure.reason};
     if (failure.kind != Kind::kConnection) return {ProbeResult::kFailed, failure.reason};
@@ -104,9 +104,9 @@ bool is_expected(int status, const config::HealthSettings& settings) {
     });
 }
 
-ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings,
-                         bool has_text) {
-    if (response.failure) return judge_failed_probe(*response.failure);
+ProbeOutcome evaluate_probe(const http::FetchResult& response, const config::HealthSettings& settings,
+                            bool has_text) {
+    if (response.failure) return evaluate_failed_probe(*response.failure);
     // A TCP probe sends a request only to find out whether another service has taken over the address. The
     // caller has already handled that case, so any response passes.
     if (settings.kind == config::HealthKind::kTcp) return {};
@@ -126,7 +126,7 @@ ProbeOutcome judge_probe(const http::FetchResult& response, const config::Health
 }
 
 // Without `stay_open`, an accepted connection passes even if the server has already closed it.
-ProbeOutcome judge_tcp_probe(const http::FetchResult& result, Duration stay_open) {
+ProbeOutcome evaluate_tcp_probe(const http::FetchResult& result, Duration stay_open) {
     if (!result.failure) return {};
     if (result.failure->kind == http::FetchFailure::Kind::kConnection) {
         const http::ClientError error = result.failure->connection.error;
@@ -135,7 +135,7 @@ ProbeOutcome judge_tcp_probe(const http::FetchResult& result, Duration stay_open
         if (error == http::ClientError::kReset && stay_open == Duration(0)) return {};
     }
     if (const char* const reason = refusal_reason(*result.failure)) return {ProbeResult::kRefused, reason};
-    return judge_failed_probe(*result.failure);
+    return evaluate_failed_probe(*result.failure);
 }
 
 std::string probe_authority(const config::HealthSettings& settings, const EndpointAddress& endpoint) {
@@ -250,8 +250,8 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             report(ProbeResult::kUnknown, {}, {});
             return;
         }
-        const ProbeOutcome outcome = connect_only ? judge_tcp_probe(response, stay_open)
-                                                  : judge_probe(response, settings, search->found());
+        const ProbeOutcome outcome = connect_only ? evaluate_tcp_probe(response, stay_open)
+                                                  : evaluate_probe(response, settings, search->found());
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
     };
     return http::fetch(loop, std::move(target), std::move(request), std::move(sink));

@@ -32,11 +32,11 @@ bool store_learns_anyway(const Request& request, const RouteEntry& route,
 class UserWriteRequest final : public Relay {
   public:
     UserWriteRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,
-                     std::vector<EndUserInStore> people)
-        : Relay(request, sink), next_(next), people_(std::move(people)) {}
+                     std::vector<EndUserInStore> end_users)
+        : Relay(request, sink), next_(next), end_users_(std::move(end_users)) {}
 
     void start() override {
-        for (EndUserInStore& entry : people_) {
+        for (EndUserInStore& entry : end_users_) {
             const auto on_reply = replies_.wrap([this, &entry](bool recorded) {
                 entry.recorded = recorded;
                 --outstanding_;
@@ -65,7 +65,7 @@ class UserWriteRequest final : public Relay {
 
     void send() {
         stop_waiting();
-        for (const EndUserInStore& entry : people_) {
+        for (const EndUserInStore& entry : end_users_) {
             if (!entry.recorded)
                 entry.route->idempotency->store->missed_writes.add(entry.end_user, loop().now());
         }
@@ -73,7 +73,7 @@ class UserWriteRequest final : public Relay {
     }
 
     Layer& next_;
-    std::vector<EndUserInStore> people_;
+    std::vector<EndUserInStore> end_users_;
     std::size_t outstanding_ = 0;
     CallbackScope replies_;
     MemberTimer<&UserWriteRequest::send> reply_deadline_{*this};
@@ -83,15 +83,15 @@ class UserWriteRequest final : public Relay {
 
 ResponseHandle UserWriteLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
     if (http::is_safe(request->head().method)) return next_->handle(request, sink);
-    std::vector<EndUserInStore> people;
+    std::vector<EndUserInStore> end_users;
     for (const std::size_t index : request->listener->content_routes) {
         const RouteEntry& route = request->listener->routes[index];
         const auto end_user = filters::end_user_digest(request->context, *route.settings->idempotency);
         if (end_user && !store_learns_anyway(*request, route, *end_user))
-            people.push_back({.end_user = *end_user, .route = &route});
+            end_users.push_back({.end_user = *end_user, .route = &route});
     }
-    if (people.empty()) return next_->handle(request, sink);
-    return ResponseHandle(new UserWriteRequest(*next_, request, sink, std::move(people)));
+    if (end_users.empty()) return next_->handle(request, sink);
+    return ResponseHandle(new UserWriteRequest(*next_, request, sink, std::move(end_users)));
 }
 
 }  // namespace outrider::proxy

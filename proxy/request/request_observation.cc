@@ -48,10 +48,10 @@ struct ObservedSender {
 ObservedSender observe_sender(const filters::Context& context, std::uint64_t seed,
                               std::string_view key_header, std::vector<ObservedField>& fields) {
     const auto& keys = context.idempotency_settings();
-    const bool route_names_people = keys && (keys->content() || !keys->cookies.empty() ||
-                                             std::ranges::any_of(keys->scope, config::is_personal));
+    const bool route_names_end_users = keys && (keys->content() || !keys->cookies.empty() ||
+                                                std::ranges::any_of(keys->scope, config::is_personal));
     const std::optional<std::string> end_user =
-        route_names_people ? filters::end_user_of(context, *keys) : std::nullopt;
+        route_names_end_users ? filters::end_user_of(context, *keys) : std::nullopt;
     ObservedSender sender{.digest = end_user ? chained_hash(seed, *end_user) : seed};
     bool has_credential = false;
     const auto add = [&](const filters::ContentField& field) {
@@ -75,7 +75,7 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
     }
 
     sender.is_end_user =
-        route_names_people ? end_user.has_value() : has_credential || !sender.cookies.empty();
+        route_names_end_users ? end_user.has_value() : has_credential || !sender.cookies.empty();
 
     // If only cookies, or nothing at all, identify the sender, add the client's address, because many
     // anonymous users have identical cookies, such as consent=yes. Only the first address in the list is the

@@ -316,12 +316,12 @@ void list_content_routes(ListenerEntry& listener) {
     for (std::size_t i = 0; i < listener.routes.size(); ++i) {
         const auto& keys = listener.routes[i].settings->idempotency;
         if (!keys || !keys->content()) continue;
-        const auto identifies_people_alike = [&](std::size_t listed) {
+        const auto identifies_end_users_alike = [&](std::size_t listed) {
             const config::IdempotencySettings& other = *listener.routes[listed].settings->idempotency;
             return other.store == keys->store && other.key_namespace == keys->key_namespace &&
                    other.cookies == keys->cookies && other.scope == keys->scope;
         };
-        if (std::ranges::none_of(listener.content_routes, identifies_people_alike))
+        if (std::ranges::none_of(listener.content_routes, identifies_end_users_alike))
             listener.content_routes.push_back(i);
     }
     for (RouteEntry& route : listener.routes)

@@ -7,7 +7,7 @@ Rules:
   link       a relative link leads to a file, and its #anchor to a heading
   reference  a page that a message, a comment or a manifest names exists, with its anchor or quoted heading
   index      the README.md of each directory in docs/ links to every page of that directory
-  promise    each guarantee names a test, and that test is in the linked file
+  guarantee    each guarantee names a test, and that test is in the linked file
 """
 
 import os
@@ -68,13 +68,13 @@ def check_guarantees(root: str) -> Iterator[Violation]:
         line = at(text, entry.start())
         tests = re.findall(r"\[`(\w+)`\]\(\.\./\.\./([^)]+)\)", entry.group())
         if not tests:
-            yield Violation(GUARANTEES, line, "promise", "this promise names no test")
+            yield Violation(GUARANTEES, line, "guarantee", "this guarantee names no test")
         for name, file in tests:
             defined = rf"^def {name}\(|add_test\((NAME )?{name} "
             if name.endswith("_seeds"):
                 defined += rf"|^sim_seeds\({name.removesuffix('_seeds')} "
             if not (os.path.isfile(os.path.join(root, file)) and re.search(defined, read(root, file), re.M)):
-                yield Violation(GUARANTEES, line, "promise", f"{file} has no test {name}")
+                yield Violation(GUARANTEES, line, "guarantee", f"{file} has no test {name}")
 
 
 def check(root: str) -> List[Violation]:

@@ -13,7 +13,7 @@ TREE = {
     "docs/index.md": "# B\n",
     "docs/explanations/README.md": "[a](a.md) [p](guarantees.md)\n",
     PAGE: "# What is it?\n",
-    pages.GUARANTEES: "- **A promise.**\n  Test: [`test_x`](../../x.py)\n",
+    pages.GUARANTEES: "- **A guarantee.**\n  Test: [`test_x`](../../x.py)\n",
     "x.py": f"# See {PAGE}#what-is-it.\ndef test_x():\n",
     "x.cc": f'// See {PAGE}, "What\n// is it?".\nlog("({PAGE}, "\n    "\\"What is it?\\")");\n',
 }
@@ -25,8 +25,8 @@ MISTAKES = [
     ("reference", "x.cc", "// is it", "// was it"),
     ("reference", "x.cc", "What is it", "What was it"),
     ("index", "docs/explanations/README.md", "[a](a.md)", ""),
-    ("promise", "x.py", "test_x", "test_xy"),
-    ("promise", pages.GUARANTEES, "[`test_x`](../../x.py)", "none"),
+    ("guarantee", "x.py", "test_x", "test_xy"),
+    ("guarantee", pages.GUARANTEES, "[`test_x`](../../x.py)", "none"),
 ]
 
 

@@ -32,20 +32,20 @@ def guaranteed_tests():
     tests = {}
     for section in (ROOT / GUARANTEES).read_text().split("\n## "):
         if section.partition("\n")[0] in SECTIONS:
-            for promise, line in re.findall(r"^- \*\*(.+?)\*\*.*\n.*\n +Test: (.*)", section, re.M):
-                tests[promise] = re.findall(r"\[`(.+?)`\]", line)
+            for guarantee, line in re.findall(r"^- \*\*(.+?)\*\*.*\n.*\n +Test: (.*)", section, re.M):
+                tests[guarantee] = re.findall(r"\[`(.+?)`\]", line)
     return tests
 
 
 def check_guarantees():
     """Exits with an error unless each guarantee has a planted bug, and lists the tests that find its bugs."""
     tests = guaranteed_tests()
-    broken = {bug.get("promise") for bug in BUGS.values()}
-    errors = [f"no bug breaks the promise {promise!r}" for promise in tests if promise not in broken]
+    broken = {bug.get("guarantee") for bug in BUGS.values()}
+    errors = [f"no bug breaks the guarantee {guarantee!r}" for guarantee in tests if guarantee not in broken]
     for name, bug in BUGS.items():
         test = bug["simulator"] + "_seeds" if "simulator" in bug else re.sub(r".*::|\[.*", "", bug["test"])
-        if "promise" in bug and test not in tests.get(bug["promise"], []):
-            errors.append(f"{name}: its promise does not exist, or does not name {test}")
+        if "guarantee" in bug and test not in tests.get(bug["guarantee"], []):
+            errors.append(f"{name}: its guarantee does not exist, or does not name {test}")
     if errors:
         sys.exit("\n".join([*errors, f"Make {TABLE} and {GUARANTEES} agree."]))
 

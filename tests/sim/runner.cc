@@ -114,7 +114,7 @@ int run(const Arguments& arguments, const char* program, const Mode& mode) {
     // Speed is measured in CPU time, so that other programs on the machine do not affect it.
     const double cpu = static_cast<double>(std::clock() - cpu_begun) / CLOCKS_PER_SEC;
     print(sum, seeds, cpu, virtual_time);
-    if (failed > 0) std::printf("%llu seeds broke a promise\n", number(failed));
+    if (failed > 0) std::printf("%llu seeds broke a guarantee\n", number(failed));
     return failed > 0 ? 1 : 0;
 }
 

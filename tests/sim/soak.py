@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 """Simulates new seeds of the control plane and the request path for hours. Prints every seed that breaks a
-promise, with the command that replays it.
+guarantee, with the command that replays it.
 
     scripts/soak sim [--hours H] [--seeds N] [--from SEED] [--jobs N] [--no-build]
 
 Ends after H hours (1), or after N seeds of each simulator. The first seed is drawn from the clock unless
 --from says it, so each run simulates others. The seeds of sim_raft are hard on consensus, those of sim_store
 on sessions, watches and leases.
-Exit 0: every seed kept every promise; 1: one did not, or a simulator hung or is missing.
+Exit 0: every seed kept every guarantee; 1: one did not, or a simulator hung or is missing.
 """
 
 import argparse
@@ -93,7 +93,7 @@ def main():
     took = time.monotonic() - begun
     for program, seeds in soak.seeds.items():
         print(f"{program}: {seeds} seeds from {soak.begin} on, {seeds / took:.0f} a second")
-    print(f"{len(soak.failed)} seeds broke a promise" if soak.failed else "every seed kept every promise")
+    print(f"{len(soak.failed)} seeds broke a guarantee" if soak.failed else "every seed kept every guarantee")
     return 1 if soak.failed else 0
 
 

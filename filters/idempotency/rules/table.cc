@@ -431,7 +431,7 @@ void IdempotencyTable::track(Entry& entry) {
         heap.add(entry, state.claimed);
         if (state.response != nullptr) responses_bytes_ += response_bytes(*state.response);
         if (is_final(state)) final_bytes_ += bytes_of(state);
-        if (state.of_end_user) people_bytes_ += bytes_of(state);
+        if (state.of_end_user) end_user_bytes_ += bytes_of(state);
     }
 }
 
@@ -451,7 +451,7 @@ void IdempotencyTable::untrack(Entry& entry) {
         heap.remove(entry);
         if (state.response != nullptr) responses_bytes_ -= response_bytes(*state.response);
         if (is_final(state)) final_bytes_ -= bytes_of(state);
-        if (state.of_end_user) people_bytes_ -= bytes_of(state);
+        if (state.of_end_user) end_user_bytes_ -= bytes_of(state);
     }
 }
 

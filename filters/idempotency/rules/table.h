@@ -203,11 +203,11 @@ class IdempotencyTable {
 
     // Limits the memory used by completed keys of content-based deduplication. At the bound, a content-based
     // claim gets StoreFull.
-    void set_room_for_people(std::uint64_t bytes) { people_bytes_max_ = bytes; }
+    void set_room_for_end_users(std::uint64_t bytes) { end_user_bytes_max_ = bytes; }
 
-    // Returns false if set_room() or set_room_for_people() forbids a claim for this request.
+    // Returns false if set_room() or set_room_for_end_users() forbids a claim for this request.
     bool accepts(const KeyedRequest& request) const {
-        return accepts_keys_ && (!request.end_user || people_bytes_ < people_bytes_max_);
+        return accepts_keys_ && (!request.end_user || end_user_bytes_ < end_user_bytes_max_);
     }
 
     // Returns the highest log position of a response whose key has left the table or was claimed again, or 0
@@ -412,8 +412,8 @@ class IdempotencyTable {
     AgeHeap without_response_;
     std::uint64_t responses_bytes_ = 0;
     std::uint64_t final_bytes_ = 0;
-    std::uint64_t people_bytes_ = 0;
-    std::uint64_t people_bytes_max_ = UINT64_MAX;
+    std::uint64_t end_user_bytes_ = 0;
+    std::uint64_t end_user_bytes_max_ = UINT64_MAX;
     EarlyLoss lost_responses_;
     EarlyLoss lost_keys_;
     bool accepts_keys_ = true;

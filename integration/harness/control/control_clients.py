@@ -155,7 +155,7 @@ class Client:
             self._read(call, path, json.loads(response))
         elif status is not None:
             call.error = response.decode(errors="replace")
-            self._judge(call, status, response)
+            self._check_response(call, status, response)
         else:
             call.ended = None
         self.history.add(call)
@@ -207,7 +207,7 @@ class Client:
                 connection.close()
             return None, b""
 
-    def _judge(self, call, status, response):
+    def _check_response(self, call, status, response):
         try:
             said = json.loads(response)["error"]
         except (ValueError, KeyError, TypeError):

@@ -227,7 +227,7 @@ class Service:
     def all_say(self, word):
         wait_until(lambda: set(self.words()) == {word}, DEADLINE, f"all saying {word}", POLL_INTERVAL)
 
-    def trial(self, word, *words):
+    def start_canary(self, word, *words):
         """Starts a rollout with one canary, and returns the command and that canary. Without traffic, the
         canary phase lasts three minutes."""
         return self.apply(says(word), "--canary", 1, *words), self.canary(word)

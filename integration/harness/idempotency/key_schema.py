@@ -12,7 +12,7 @@ import psycopg2.extensions
 from harness.idempotency.postgres import query
 
 SECOND = 1_000_000
-LEASE, ATTEMPT, WINDOW = 200, 900, 86400  # seconds
+LEASE, ATTEMPT, TTL = 200, 900, 86400  # seconds
 Claim = collections.namedtuple("Claim", "result generation reexecution fence cause expires_in status headers "
                                         "body token")
 View = collections.namedtuple("View", "id route client_key request_id state cause status replayable "
@@ -61,11 +61,11 @@ class Key:
         places = ", ".join(["%s"] * len(arguments))
         return query(self.connection, f"{preamble}SELECT * FROM outrider.{function}({places})", *arguments)
 
-    def claim(self, lease=LEASE, window=WINDOW):
+    def claim(self, lease=LEASE, ttl=TTL):
         token = next(_numbers)
         template = self.operation_input(bytes(32)).hex() if self.exclusive else ""
         (row,) = self.call("claim", self.id, *self.identity, token, *self.label, self.on_unknown,
-                           lease * SECOND, ATTEMPT * SECOND, window * SECOND, self.from_response,
+                           lease * SECOND, ATTEMPT * SECOND, ttl * SECOND, self.from_response,
                            preamble=f"SELECT set_config('outrider.exclusive_template', '{template}', true);")
         return Claim(*row, token)
 
@@ -74,7 +74,7 @@ class Key:
 
     def settle(self, claim, report, status=0, headers=None, body=None, rejected=False):
         return self.call("settle", self.id, claim.token, claim.generation, report, status, headers, body,
-                         rejected, *self.identity, *self.label, self.on_unknown, WINDOW * SECOND)[0][0]
+                         rejected, *self.identity, *self.label, self.on_unknown, TTL * SECOND)[0][0]
 
     def complete(self, claim, status=201, body=b"body"):
         return self.settle(claim, "completed", status, b"head", body, status in (400, 402, 422))

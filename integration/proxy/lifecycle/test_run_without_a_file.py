@@ -81,7 +81,7 @@ def test_the_printed_file_is_the_same_configuration_and_finds_the_same_keys(tmp_
         assert len(upstream.requests) == 1
 
 
-def test_key_header_and_key_window_replace_the_defaults(tmp_path):
+def test_key_header_and_key_ttl_replace_the_defaults(tmp_path):
     def pay():
         return post(sidecar, fields=[("X-Key", "order-1")])
 

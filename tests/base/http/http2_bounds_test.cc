@@ -22,7 +22,7 @@ FrameMonitor behind_preface() {
 int frames_allowed(FrameMonitor watch, Instant now, FloodAction until = FloodAction::kDrain) {
     for (int count = 0;; ++count) {
         watch.read(std::string(9, '\0'), now);
-        if (watch.judge(0) == until) return count;
+        if (watch.evaluate(0) == until) return count;
     }
 }
 
@@ -33,9 +33,9 @@ TEST(FrameMonitor, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
     watch.read(std::string(9 * 1000, '\0'), kStart);
     EXPECT_EQ(frames_allowed(watch, kStart + 1s), 33);
     EXPECT_EQ(frames_allowed(watch, kStart + 24h), 1000);
-    watch.judge(7);
+    watch.evaluate(7);
     EXPECT_EQ(frames_allowed(watch, kStart), 70);
-    watch.judge(1'000'000);
+    watch.evaluate(1'000'000);
     EXPECT_EQ(frames_allowed(watch, kStart), 100'000);
 }
 

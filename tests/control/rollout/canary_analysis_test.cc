@@ -4,7 +4,7 @@
 
 #include "tests/control/rollout/canary_phases.h"
 
-namespace outrider::rollout::judge_test {
+namespace outrider::rollout::analysis_test {
 namespace {
 
 using testing::HasSubstr;
@@ -204,4 +204,4 @@ TEST(CanaryAnalysis, RollsBackAtMostOneOf400HealthyCanaryPhasesWithBursts) {
 }
 
 }  // namespace
-}  // namespace outrider::rollout::judge_test
+}  // namespace outrider::rollout::analysis_test

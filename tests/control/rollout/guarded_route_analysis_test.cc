@@ -2,7 +2,7 @@
 
 #include "tests/control/rollout/canary_phases.h"
 
-namespace outrider::rollout::guarded_judge_test {
+namespace outrider::rollout::guarded_analysis_test {
 namespace {
 
 using canary_phases::canary_phase;
@@ -140,4 +140,4 @@ TEST(Meter, BaselineExcludesFailuresForwardedInARolledBackCanaryPhase) {
 }
 
 }  // namespace
-}  // namespace outrider::rollout::guarded_judge_test
+}  // namespace outrider::rollout::guarded_analysis_test

@@ -6,7 +6,7 @@
 
 #include "tests/control/rollout/canary_phases.h"
 
-namespace outrider::rollout::route_judge_test {
+namespace outrider::rollout::route_analysis_test {
 namespace {
 
 using testing::HasSubstr;
@@ -188,4 +188,4 @@ TEST(Sample, TheMedianIgnoresOutliersAndPoolsWhatDiffersByChance) {
 }
 
 }  // namespace
-}  // namespace outrider::rollout::route_judge_test
+}  // namespace outrider::rollout::route_analysis_test

@@ -226,7 +226,7 @@ void Archiver::enforce_limits() {
 
     // Limit the keys of content-based deduplication to a fixed share of the table. They are never archived,
     // so a client that poses as many users could otherwise fill the table.
-    table_.set_room_for_people(2 * file_bytes());
+    table_.set_room_for_end_users(2 * file_bytes());
 }
 
 Usage Archiver::disk_usage(const Demand& demand) const {

@@ -164,7 +164,7 @@ TEST_F(IdempotencyTableCase, AdvanceStopsAfterItsStepsAndIsDueAtOnce) {
     EXPECT_EQ(table.advance(t0 + 2h, 4).expired, 2u);
 }
 
-TEST_F(IdempotencyTableCase, KeysOfShortAndLongWindowsExpireEachInTheirTime) {
+TEST_F(IdempotencyTableCase, KeysOfShortAndLongTtlsExpireEachInTheirTime) {
     IdempotencyTable table({}, kAnchor, 1);
     Random random{5};
     std::map<std::uint64_t, Instant> expected;
