@@ -105,7 +105,7 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "--path --route ",
      "--keys protects all paths; to configure individual routes, start from --print-config"},
     {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
-    {"inject", "--key-header --key-ttl --header --ttl ",
+    {"inject", "--key-header --key-ttl --key-window --header --ttl ",
      "set idempotency.header or idempotency.ttl in a file, and pass it with --config-file"},
     {"run", "--retention --expiry --expiration ", "use --key-ttl to set how long idempotency keys are kept"},
     {"run", "--idempotency --idempotent --dedup --database --dsn --storage --data --dir ",

@@ -2,8 +2,7 @@
 // not modify any object.
 //
 // The "earlier" injection is the one that produced the input, if any; its options are read from the workload.
-// A user-supplied config file (`custom_config` in identifiers) is a sidecar.toml that the user wrote or
-// edited. inject never changes such a file.
+// A custom config is a sidecar.toml that the user wrote or edited. inject never changes such a file.
 #pragma once
 
 #include <cstddef>

@@ -65,7 +65,7 @@ class Scenario(collections.namedtuple("Scene", "store on_unknown feature applica
             return False
         if self.feature == "http2" and self.application != "node":
             return False
-        return self.fault not in ("quorum_away", "everything_unhealthy") or self.feature == "leader"
+        return self.fault not in ("control_plane_away", "everything_unhealthy") or self.feature == "leader"
 
 
 Replica = collections.namedtuple("Replica", "sidecar shop")
