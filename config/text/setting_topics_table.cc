@@ -40,6 +40,7 @@ constexpr Topic kTopics[] = {
     // Matching and forwarding.
     {"", "router routing location virtual_host vhost rule acl", "to select requests",
      R"(match = { path_prefix = "/api" })", "[[route]]"},
+    {"route", "path", "to apply a route's settings to one path", R"(path = "/orders")", "[route.match]"},
     {"route route.idempotency route.retry route.rate_limit listener",
      "path url uri prefix path_prefix pattern", "to apply a route's settings to only some paths",
      R"(path_prefix = "/api")", "[route.match]"},

@@ -37,7 +37,7 @@ constexpr std::size_t kDuplicatePathsMax = 10;
 // that both "reached the service", not that one failed. The first may have succeeded unseen: a browser
 // abandons the first request of a double click, so Outrider never sees its response.
 std::string duplicates_sentence(const PathDuplicates& row) {
-    if (row.under_new_key == row.copies())
+    if (row.under_new_key == row.all_duplicates())
         return fmt::format("{} {}: {} of {} requests had the same content under a new key", row.method,
                            row.path, with_commas(row.under_new_key), with_commas(row.requests));
     if (row.content_mode || row.stopped != 0)
@@ -103,7 +103,7 @@ std::string duplicates_details(const config::RouteSettings& route, const PathDup
                                             ? "Why duplicates were forwarded"
                                             : "Content-based deduplication would not block these",
                                         fmt::join(reasons, "; ")));
-    if (row.under_new_key != 0 && row.under_new_key != row.copies())
+    if (row.under_new_key != 0 && row.under_new_key != row.all_duplicates())
         sentences.push_back(
             fmt::format("Another {} had the same content under a new key.", with_commas(row.under_new_key)));
     return fmt::format("{}", fmt::join(sentences, " "));
@@ -359,7 +359,7 @@ Json duplicate_paths_json(const Snapshot& snapshot) {
     std::stable_partition(all.begin(), all.end(),
                           [](const PathDuplicates& row) { return row.content_mode || !row.is_polled(); });
     for (const PathDuplicates& row : all) {
-        if (row.copies() == 0) continue;
+        if (row.all_duplicates() == 0) continue;
         const auto route = std::ranges::find(routes, row.route, &config::RouteSettings::name);
         if (route == routes.end() || !route->is_observed()) continue;
         if (row.content_mode != (route->idempotency && route->idempotency->content())) continue;

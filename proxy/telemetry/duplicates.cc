@@ -187,7 +187,8 @@ PathDuplicates& DuplicateObserver::row_of(std::uint64_t id, const ObservedReques
     auto& rows = paths_[id % paths_.size()];
     auto* row = std::ranges::find(rows, id, &PathDuplicates::id);
     if (row != rows.end()) return *row;
-    row = std::ranges::min_element(rows, {}, [](auto& one) { return std::pair(one.copies(), one.requests); });
+    row = std::ranges::min_element(rows, {},
+                                   [](auto& one) { return std::pair(one.all_duplicates(), one.requests); });
     *row = {.route = std::string(request.route),
             .method = std::string(request.method),
             .path = std::string(folded_path),
@@ -256,7 +257,7 @@ std::vector<PathDuplicates> DuplicateObserver::paths() const {
         std::ranges::copy_if(paths_[i], std::back_inserter(out), [](auto& row) { return row.requests != 0; });
     }
     std::ranges::stable_sort(out, std::greater{},
-                             [](auto& row) { return std::pair(row.duplicates, row.copies()); });
+                             [](auto& row) { return std::pair(row.duplicates, row.all_duplicates()); });
     return out;
 }
 

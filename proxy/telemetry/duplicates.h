@@ -2,7 +2,7 @@
 // why. proxy/admin/duplicates_report.cc shows the result. Only digests, counts and names are kept. The
 // digests are XXH3 with a secret seed, and serve only for statistics.
 //
-// A *duplicate* (a "copy" in identifiers) has the same idempotency key or the same content as an earlier
+// A *duplicate* has the same idempotency key or the same content as an earlier
 // request. An *unblocked duplicate* ("repeats" in the admin API) is one that reached the service.
 // Content-based deduplication (mode = "content") blocks duplicates that have no key, if it can tell which
 // user sent them.
@@ -158,7 +158,7 @@ struct PathDuplicates {
         return keyless_duplicates[static_cast<std::size_t>(reason)];
     }
 
-    std::uint64_t copies() const { return duplicates + stopped + under_new_key; }
+    std::uint64_t all_duplicates() const { return duplicates + stopped + under_new_key; }
 
     // Returns true if equal requests are normal at this path, as in polling.
     bool is_polled() const;

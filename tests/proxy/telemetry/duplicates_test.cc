@@ -185,7 +185,7 @@ TEST(Duplicates, NewKeyAfterADeclinedRequestIsNotReported) {
         request.declined = declined;
         observer.record(request);
     }
-    EXPECT_EQ(observer.paths().at(0).copies(), 0u);
+    EXPECT_EQ(observer.paths().at(0).all_duplicates(), 0u);
 }
 
 TEST(Duplicates, ReportsWhetherBothRequestsSucceeded) {
