@@ -306,7 +306,7 @@ void IdempotentRequest::act_on(const idempotency::ClaimResult& result) {
 void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     drop_abandoned_copies();
     request_->context.key_outcome = KeyOutcome::kFirst;
-    request_->claim = request_->arena.copy(allowed.exactly_once);
+    request_->claim = request_->arena.copy(allowed.claim_header);
     request_->attempt_end = allowed.attempt_end;
     prepare_to_send(SendTime::kLater);
     start_inner(*layer_.next_);

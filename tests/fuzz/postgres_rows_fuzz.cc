@@ -61,14 +61,8 @@ void check_replay(const Replay& replay, const postgres::Row& row, int headers_co
 }
 
 void check_claim(const postgres::Rows& rows) {
-    constexpr int kExpiresInColumn = 5;
     constexpr int kHeadersColumn = 7;
     const std::string_view result = rows[0].bytes(0);
-
-    // read_claim() trusts the server that the time until a key expires fits in a Duration, which holds 292
-    // years. A larger number of microseconds would overflow.
-    constexpr std::uint64_t kMicrosMax = Duration::max() / std::chrono::microseconds(1);
-    if (result == "unknown" && rows[0].number(kExpiresInColumn) > kMicrosMax) return;
 
     const std::optional<ClaimReply> reply = postgres::read_claim(rows, Digest{});
     require((reply && std::holds_alternative<Claimed>(*reply)) == (result == "claimed"),

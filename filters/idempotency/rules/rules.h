@@ -249,7 +249,7 @@ struct Forward {
     bool reexecution = false;
 
     // With OnLostOwner::kExactlyOnce, this is the value of the Outrider-Claim header. Otherwise it is empty.
-    std::string exactly_once{};
+    std::string claim_header{};
 };
 
 // Replay the recorded response.

@@ -39,7 +39,7 @@ enum : std::uint8_t {
     kResult,
     kGeneration,
     kReexecution,
-    kExactlyOnce,
+    kFence,
     kCause,
     kExpiresIn,
     kStatus,
@@ -171,13 +171,16 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     if (result == "claimed") {
         return Claimed{.generation = {row.number(claim_column::kGeneration)},
                        .reexecution = row.boolean(claim_column::kReexecution),
-                       .exactly_once = std::string(row.bytes(claim_column::kExactlyOnce))};
+                       .claim_header = std::string(row.bytes(claim_column::kFence))};
     }
     if (result == "in_flight") return InFlight{.key = key};
     if (result == "busy") return InFlight{.key = key, .only_locked = true};
     if (result == "unknown") {
+        // A row that was edited by hand may expire so late that adding its TTL to the time would overflow.
+        constexpr std::uint64_t kTtlMicrosMax = std::chrono::years(100) / std::chrono::microseconds(1);
+        const std::uint64_t ttl_micros = std::min(row.number(claim_column::kExpiresIn), kTtlMicrosMax);
         return Unknown{.why = reason_of(row.bytes(claim_column::kCause)),
-                       .ttl_left = std::chrono::microseconds(row.number(claim_column::kExpiresIn)),
+                       .ttl_left = std::chrono::microseconds(ttl_micros),
                        .owner_may_report = owner_may_report};
     }
     if (result == "replay") {

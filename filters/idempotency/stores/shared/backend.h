@@ -57,7 +57,7 @@ struct CommandFailed {
 struct Claimed {
     Generation generation;  // not 0
     bool reexecution = false;
-    std::string exactly_once{};  // see Forward::exactly_once
+    std::string claim_header{};  // see Forward::claim_header
 };
 
 // Another request is in flight, so this one must wait. This is also the reply if another transaction has

@@ -140,7 +140,7 @@ void SharedClient::on_claimed(Command& command, const ClaimReply& reply) {
     deliver(*pending, Forward{.owner = owner,
                               .attempt_end = attempt_end,
                               .reexecution = granted.reexecution,
-                              .exactly_once = granted.exactly_once});
+                              .claim_header = granted.claim_header});
     if (command.is_poll) duplicates_->on_poll_reply(pending, reply);
 }
 

@@ -167,8 +167,8 @@ TEST_F(SharedClientRealTime, UserResponseIsNotRecordedAfterItsDelivery) {
 TEST_F(SharedClientRealTime, RenewsALeaseThroughFailuresUntilTheReport) {
     open();
     TestCall call;
-    claim(call, Claimed{.generation = {7}, .reexecution = false, .exactly_once = "fence"}, {.lease = 15ms});
-    EXPECT_EQ(call.as<Forward>()->exactly_once, "fence");
+    claim(call, Claimed{.generation = {7}, .reexecution = false, .claim_header = "fence"}, {.lease = 15ms});
+    EXPECT_EQ(call.as<Forward>()->claim_header, "fence");
     for (const RenewReply& with : {RenewReply(Renewed{}), RenewReply(CommandFailed{}), RenewReply(Busy{})})
         reply(next(backend->renewals), with);
     const auto outstanding = next(backend->renewals);
