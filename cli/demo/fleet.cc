@@ -66,7 +66,7 @@ void Fleet::start_control_plane(Port wanted_page_port) {
     for (int i = 0; i < kControlNodes; ++i) {
         const std::string name = fmt::format("core-{}", i);
         const std::string api = loopback(stage_.reserve_port());
-        sidecar_variables_[fmt::format("QUORUM_{}", i)] = api;
+        sidecar_variables_[fmt::format("CONTROL_{}", i)] = api;
         variables["NODE_NAME"] = name;
         variables["API"] = api;
         variables["PEER"] = variables.at(fmt::format("PEER_{}", i));
