@@ -15,7 +15,8 @@ struct Character {
     bool safe = false;
 };
 
-// Matches the C0 and C1 controls, which terminals obey, Unicode's Bidi_Control, and its two line separators.
+// Returns true for a character that changes how text is displayed: a C0 or C1 control character, which
+// terminals obey; a character with Unicode's Bidi_Control property; or a Unicode line or paragraph separator.
 bool controls_display(std::uint32_t code) {
     return code < 0x20 || (code >= 0x7f && code <= 0x9f) || code == 0x61c || code == 0x200e ||
            code == 0x200f || (code >= 0x2028 && code <= 0x202e) || (code >= 0x2066 && code <= 0x2069);

@@ -66,8 +66,8 @@ void TimerWheel::schedule(Timer& timer, Instant deadline) {
     timer.deadline_ = deadline;
     if (deadline == Instant::max()) return;
     if (timer.wheel_ != nullptr) {
-        // Leave the timer in its slot if the wheel reaches that slot no later than the new deadline. The
-        // timer is moved on from there if it is not due yet.
+        // Leave the timer in its slot if the wheel reaches that slot no later than the new deadline. If the
+        // timer is not due when the wheel gets there, the wheel moves it to a later slot.
         if (timer.slot_tick_ <= std::max(tick_not_before(deadline), current_ + 1)) return;
         timer.unlink();
     }
@@ -84,8 +84,9 @@ void TimerWheel::link(Timer& timer, std::uint64_t tick) {
     const std::uint64_t differing_bits = tick ^ current_;
     unsigned level = static_cast<unsigned>(63 - std::countl_zero(differing_bits | 1)) / kSlotBits;
     if (level >= kLevels) {
-        // Only the top level wraps around, so it reaches 63 slots ahead. A later deadline waits in the
-        // farthest slot, and is placed again from there.
+        // The tick lies beyond the top level's current rotation. Unlike the other levels, the top level wraps
+        // around, so it can hold ticks up to 63 slots ahead. A timer with an even later deadline waits in the
+        // farthest slot, and is placed again when the wheel reaches that slot.
         level = kLevels - 1;
         const std::uint64_t now_span = current_ >> (kSlotBits * level);
         if ((tick >> (kSlotBits * level)) - now_span >= kSlots)

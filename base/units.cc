@@ -33,7 +33,8 @@ constexpr std::array<Unit, 9> kByteUnits{{{"B", 1},
                                           {"TB", 1'000'000'000'000}}};
 constexpr std::uint64_t kBytesMax = 1ull << 62;
 
-// With this many digits, a fraction's numerator times any unit stays below 2^64.
+// A fraction may have at most this many digits. Those digits, read as an integer and multiplied by any unit's
+// factor, then stay below 2^64.
 constexpr std::size_t kFractionDigitsMax = 5;
 
 // Reads "<decimal>[.<decimal>]<unit>" as a whole number of the smallest unit.

@@ -66,8 +66,7 @@ Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores)
     return {};
 }
 
-// Fails if a file is in the place of a store's directory. A missing directory is created when the store
-// opens.
+// Fails if a store's path exists but is not a directory. A missing directory is created when the store opens.
 Result<void> check_store_paths(const std::vector<config::StoreSettings>& stores) {
     for (const config::StoreSettings& store : stores) {
         std::error_code ignored;
@@ -90,7 +89,8 @@ std::set<std::string> manifest_files(const std::string& path) {
     return error ? std::set{path} : files;
 }
 
-// Runs a sidecar until it ends. With `text`, no file is read, and `config_path` only appears in messages.
+// Runs a sidecar until it ends. If `text` is set, it is the configuration: no file is read, and `config_path`
+// only appears in messages.
 int serve(std::string config_path, std::optional<std::string> text) {
     proxy::Server server(std::move(config_path), std::move(text));
     const std::vector<std::string> problems =
@@ -334,7 +334,8 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
 
     const Instant deadline = uv::read_clock() + wait;
     while (uv::read_clock() < deadline) {
-        // The sidecar has exited if nothing responds, or if its successor responds on an inherited socket.
+        // The sidecar has exited if nothing responds. It has also exited if the response does not say
+        // "draining", because that response comes from a new sidecar that has inherited the listening socket.
         const auto state = admin_call(*address, "GET", "/server_info", timeout);
         if (!state) return 0;
         const auto info = json::parse_document(state->body);

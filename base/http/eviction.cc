@@ -26,8 +26,9 @@ std::size_t bytes_to_spare(const std::vector<EvictionCandidate>& candidates, std
     for (const EvictionCandidate& candidate : candidates)
         unevictable_bytes -= std::min(unevictable_bytes, candidate.bytes());
 
-    // Aim to keep the total below this mark. The mark is just under Budget::Level::kNearlyFull, the level at
-    // which requests from a proxy in front of Outrider begin to be refused.
+    // Aim to keep the unevictable bytes plus the spared bytes below this mark. The mark is just under
+    // Budget::Level::kNearlyFull, the level at which requests from a proxy in front of Outrider begin to be
+    // refused.
     const std::size_t mark = share_bytes / 16 * 13;
     return std::clamp(mark - std::min(mark, unevictable_bytes), share_bytes / 4, share_bytes / 2);
 }

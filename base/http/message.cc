@@ -13,9 +13,9 @@ namespace outrider::http {
 
 namespace {
 
-// ORing a word with this mask lowercases eight bytes at once, so two masked words can be compared without
-// regard to case. There are no false matches: among the bytes that a header name may contain, setting bit
-// 0x20 yields a given letter only from that letter, and yields '-' only from '-'.
+// ORing a word with this mask sets bit 0x20 in each byte, which lowercases eight letters at once. Two masked
+// words can therefore be compared without regard to case. The known names contain only letters and '-', and
+// no other byte that is valid in a header name turns into one of those. So the mask causes no false matches.
 constexpr std::uint64_t kLowerBits = 0x2020202020202020u;
 
 std::uint64_t load(const char* p, std::size_t size) {
@@ -119,9 +119,9 @@ constexpr std::uint32_t last_byte_bit(std::string_view name) {
     return std::uint32_t{1} << (name.back() & 31);  // ignores case
 }
 
-// A quick filter for is_client_address_field(). For each name length, a bitmask records which letters end a
-// name of that length in kClientAddressFields. This rules out nearly every other name without a string
-// comparison.
+// A quick filter for is_client_address_field(). The array is indexed by name length. Each element is a
+// bitmask of the last characters of the names in kClientAddressFields that have that length. This filter
+// rules out nearly every other name without a string comparison.
 constexpr auto kClientAddressEndings = [] {
     std::array<std::uint32_t, 32> endings{};
     for (const std::string_view name : kClientAddressFields)

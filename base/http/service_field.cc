@@ -4,8 +4,9 @@
 
 namespace outrider::http {
 
-// Also reads headers that are marked as dropped. If the Connection header lists Outrider-Service, the parser
-// has marked it so that it is not forwarded, but it is still meant for this sidecar.
+// This function also reads headers that are marked as dropped. If the Connection header lists
+// Outrider-Service, the parser marks Outrider-Service as dropped. That mark only prevents forwarding; the
+// header is still meant for this sidecar.
 NamedService take_named_service(const RequestHead& head, std::string_view own_service) {
     using Match = NamedService::Match;
     NamedService named;

@@ -175,8 +175,9 @@ void ClientConnection::on_connected() {
     }
 }
 
-// The order of the two checks matters. A reset removes the connection from the accept queue, so a reset that
-// arrived between the checks would be missed if peer_gone() ran first.
+// The order of the two checks matters. Suppose that peer_gone() ran first, and a reset arrived right after
+// it. The reset would remove the connection from the accept queue, so both checks would return false, as if
+// the upstream had accepted the connection.
 bool ClientConnection::awaits_accept() {
     return !secured() && (uv::peer_is_in_accept_queue(fd()) || peer_gone(/*fin_counts=*/true));
 }
@@ -297,9 +298,9 @@ void ClientConnection::begin_response(Response next) {
     if (!reused()) owner_.on_connection_first_response(*this);
 }
 
-// Delivers the response's end, and then pools or closes the connection. Only a connection that
-// `ended_cleanly` is reused. In particular, if the response ended before the request, the upstream might read
-// the rest of the request body as a new request.
+// Delivers the response's end, and then pools or closes the connection. The connection is reused only if
+// `ended_cleanly` is true. In particular, it is not reused if the response ended before the request did,
+// because the upstream might read the rest of the request body as a new request.
 void ClientConnection::finish_response(bool ended_cleanly) {
     ClientHandler* handler = handler_;
     handler_ = nullptr;

@@ -34,8 +34,9 @@ void KeepAliveLimits::on_response(const Head& head) {
             const std::optional<std::uint64_t> value = parse_decimal(trim_ows(parameter.substr(equals + 1)));
             if (!value) return;
             if (iequals(name, "timeout")) idle_max_ = idle_max_for(*value);
-            // Apache reports the number of remaining requests, whereas Node repeats its total in every
-            // response. Taking the minimum works for both.
+            // In `max`, Apache reports how many requests the connection has left, whereas Node repeats its
+            // fixed limit in every response. Taking the minimum of `max` and our own countdown works for
+            // both.
             if (iequals(name, "max")) requests_left_ = std::min(requests_left_, *value == 0 ? 0 : *value - 1);
         });
     }

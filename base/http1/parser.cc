@@ -21,10 +21,9 @@ constexpr std::size_t kMethodMax = 32;
 // This text follows a request's target. Each '0' stands for a digit.
 constexpr std::string_view kVersionPattern = " HTTP/0.0\r\n";
 
-// Limits the bytes of chunk framing in a body to a fixed allowance (the grace), plus a number of bytes per
-// payload byte (the ratio). For comparison, a one-byte chunk has 5 bytes of framing. The limits are higher
-// for responses, because real upstreams stream tiny chunks, whereas tiny chunks from a client indicate an
-// attack.
+// These constants limit the bytes of chunk framing in a body to grace + ratio * payload bytes. For
+// comparison, a one-byte chunk has 5 bytes of framing. The limits are higher for responses, because real
+// upstreams stream tiny chunks, whereas tiny chunks from a client indicate an attack.
 constexpr std::uint64_t kRequestFramingGrace = 64 * 1024;
 constexpr std::uint64_t kRequestFramingRatio = 4;
 constexpr std::uint64_t kResponseFramingGrace = 1024 * 1024;

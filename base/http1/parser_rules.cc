@@ -191,7 +191,8 @@ bool Http1Parser::read_transfer_coding(Head& head, const FieldFacts& facts) {
         return true;
     }
 
-    // An unknown coding, alone or before chunked, is "not implemented". Anything else is malformed.
+    // If the first coding is unknown, as in "gzip" or "gzip, chunked", the error is "not implemented". Any
+    // other value is malformed.
     const std::string_view first = value.substr(0, value.find(','));
     const bool unknown = is_token(first) && !iequals(first, "chunked") && !iequals(first, "identity");
     return reject(unknown ? ParseError::kUnknownCoding : ParseError::kMalformed,

@@ -91,9 +91,10 @@ void PipelinedConnection::on_turn_end() {
     report_sent_requests();
 }
 
-// Calls on_request_sent() for each further request whose last byte the kernel has taken.
+// Calls on_request_sent() once for each request, when the kernel has taken that request's last byte.
 void PipelinedConnection::report_sent_requests() {
-    // With TLS, kept() counts ciphertext, which is longer. A request then counts as sent a little late.
+    // kept() is the output that the kernel has not taken yet. With TLS, that output is ciphertext, which is
+    // longer than the plain text. A request is then reported as sent a little late.
     const std::uint64_t handed_over = written_ - (blocked() ? std::min<std::uint64_t>(kept(), written_) : 0);
     for (; sent_count_ < begun_count_ && queue_[sent_count_].end <= handed_over; ++sent_count_)
         on_request_sent(queue_[sent_count_].id);
@@ -121,7 +122,8 @@ void PipelinedConnection::cancel_request(Id id) {
     for (std::size_t i = 0; i < queue_.size(); ++i) {
         if (queue_[i].id != id) continue;
         queue_[i].handler = nullptr;
-        // If the request has not been sent yet, on_turn_end() calls on_request_abandoned() when it sends it.
+        // For a request that has not been sent yet, on_request_abandoned() is called later, when
+        // on_turn_end() sends the request.
         if (i < begun_count_) on_request_abandoned(id);
         // A paused response must be read to its end, so that it can be discarded.
         if (i == 0) read_enable(id);
@@ -303,8 +305,8 @@ bool PipelinedConnection::on_end() {
         start_reading();
     }
 
-    // The trailers point into the parser. If the handler calls push(), `delivering_end_` keeps that call from
-    // resetting the parser.
+    // The trailers point into the parser, so the parser must not be reset while the handler runs. The handler
+    // may call push(), which skips its reset while `delivering_end_` is true.
     delivering_end_ = true;
     if (handler != nullptr) handler->on_response_end(parser_.trailers());
     delivering_end_ = false;

@@ -52,8 +52,8 @@ Result<void> ServerConnection::start(int fd) {
 
 void ServerConnection::on_read(std::string_view data) {
     // During a lingering close (base/http/linger.h), input postpones the deadline. The exception is a
-    // connection that was refused before its first byte: it may be above the listener's connection limit, so
-    // it must close soon.
+    // connection that was refused before the client had sent a byte. Such a connection may exceed the
+    // listener's connection limit, so it must close soon.
     if (state_ == State::kLingering && version_ != Version::kUndecided)
         linger_.on_input(loop().now(), data.size());
     if (state_ != State::kOpen) return;  // input is discarded
@@ -93,8 +93,9 @@ void ServerConnection::warn_of_tls() {
     }
 }
 
-// ALPN selects the protocol. Without ALPN, the first bytes do (RFC 9113 sections 3.2 and 3.3). While those
-// bytes could still be the start of HTTP/2's preface, return false, so that the HTTP/1 parser reads them too.
+// If ALPN has selected a protocol, that protocol is used. Otherwise the client's first bytes decide (RFC 9113
+// sections 3.2 and 3.3). While those bytes could still be the start of HTTP/2's preface, this function
+// returns false, so that the HTTP/1 parser reads them too.
 bool ServerConnection::try_switch_to_http2(std::string_view data) {
     constexpr std::string_view kPreface = "PRI * HTTP/2.0";
     const std::string_view missing = kPreface.substr(preface_seen_);
@@ -425,8 +426,8 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
     if (parsing_ == Parsing::kInactive) make_progress();
 }
 
-// Processes buffered input and the client's FIN, which had to wait for a response or for the loop's next
-// turn.
+// Processes any buffered input, and the client's FIN if it has arrived. Both may have been waiting for a
+// response to finish, or for the loop's next turn.
 void ServerConnection::make_progress() {
     advance_queue();
     if (closing()) return;
@@ -512,7 +513,7 @@ void ServerConnection::abort_all(AbortReason reason) {
     back_ = nullptr;
 }
 
-// Sends our FIN, and discards input until the client closes or its time is up.
+// Sends our FIN, and discards input until the client closes or the linger deadline passes.
 void ServerConnection::linger() {
     if (closing() || state_ == State::kLingering) return;
     state_ = State::kLingering;

@@ -1,6 +1,7 @@
 // Enforces the timeouts and minimum rates of ServerLimits on an HTTP/1.1 connection.
 //
-// No deadline is stored. After each event, next_deadline() derives the nearest from the connection's state.
+// No deadline is stored. After each event, next_deadline() computes the nearest deadline from the
+// connection's state.
 #include <algorithm>
 #include <chrono>
 
@@ -15,8 +16,8 @@ constexpr std::uint64_t kNotMeasured = ~std::uint64_t{0};
 constexpr Duration kDrainIdleTimeout = std::chrono::seconds(1);
 constexpr Duration kDisconnectCheckInterval = std::chrono::seconds(1);
 
-// The minimum read rate is not enforced for up to this much unread output in the kernel. A client cannot tie
-// up enough memory that way to be a threat.
+// The minimum read rate is not enforced while the kernel holds at most this much unread output. So little
+// memory per client is no threat.
 constexpr std::uint64_t kUnwatchedOutputMax = 16 * 1024;
 
 std::uint64_t bytes_in(Duration window, std::uint64_t bytes_per_second) {
@@ -34,9 +35,9 @@ Instant ServerConnection::next_disconnect_check() const {
     return disconnect_checked_at_ + (fin_received_ ? limits_->fin_grace : kDisconnectCheckInterval);
 }
 
-// A FIN does not reveal whether the client has closed both directions or is still reading. A client that has
-// closed both answers our next bytes with a reset. So after a FIN, assume that the client has gone unless we
-// have written something since, without getting a reset.
+// A FIN does not reveal whether the client has closed both directions or is still reading. Only a write can
+// tell, because a client that has closed both directions answers it with a reset. So after a FIN, the client
+// counts as still reading only if we have written something since the FIN and got no reset.
 bool ServerConnection::client_seems_gone() const {
     if (peer_gone(/*fin_counts=*/false)) return true;
     if (!fin_received_ || input_ == Input::kTunnel || limits_->half_close || blocked()) return false;

@@ -4,8 +4,8 @@
 
 namespace outrider::http {
 
-// Returns how long the connection has waited for input or held pipelined input. Returns nullopt if its only
-// request is waiting for the service.
+// Returns how long the connection has been waiting for input from the client, or how long it has been holding
+// pipelined input. Returns nullopt if the connection's only request is waiting for the service.
 std::optional<Duration> ServerConnection::input_wait() {
     // The next request has already arrived, so the idle time before it must not count toward eviction.
     if (unread_memory() != 0 && next_request_arrived()) return Duration(0);
@@ -21,8 +21,8 @@ std::optional<Duration> ServerConnection::input_wait() {
 void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& candidates) {
     if (closing()) return;
 
-    // The last measurement may be stale, so check unsent() too: the client may since have read its response
-    // and sent the next request.
+    // output_memory() is based on the last measurement, which may be stale: the client may since have read
+    // its response and sent the next request. So also check unsent(), which asks the kernel.
     const bool output_waits = blocked() || (output_memory() != 0 && unsent() != 0);
     const std::optional<Duration> waited = output_waits ? output_wait() : input_wait();
     if (!waited) return;
@@ -50,8 +50,8 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
     const bool can_refuse =
         input_ == Input::kBody ? !back_->response_started_ : waits_to_start_ || has_unparsed_request;
 
-    // Respond with 503 only if no input is waiting. A refused client may keep sending, and a worker that has
-    // fallen behind cannot discard that input fast enough.
+    // Respond with 503 only if the socket holds no unread input. A refused client may keep sending, and
+    // unread input suggests that this worker has fallen behind and could not discard more input fast enough.
     if (can_refuse && !has_output && unread_memory() == 0) {
         reject(503, kEvictedReason);
         advance_queue();

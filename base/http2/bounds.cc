@@ -10,9 +10,9 @@ namespace {
 constexpr Duration kFrameInterval = Duration(std::chrono::seconds(1)) / 33;
 constexpr std::int64_t kUsefulFrameCredit = 10;
 
-// Caps the budget for frames that advance no request (see FrameMonitor in bounds.h). The cap is high, because
-// a client may acknowledge a long run of DATA frames late and all at once. Without a cap, a day of normal
-// traffic would build up enough credit for a flood.
+// Caps the budget for frames that advance no request (see FrameMonitor in bounds.h). Useful frames add credit
+// to that budget, so without a cap, a day of normal traffic would build up enough credit for a flood. The cap
+// is high, because a client may acknowledge a long run of DATA frames late and all at once.
 constexpr std::int64_t kBudgetMax = 100'000;
 constexpr std::uint32_t kPaddingMax = 256;
 

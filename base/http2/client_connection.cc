@@ -196,8 +196,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         }
     }
 
-    // Ends the stream, and returns its former handler. This Request stays valid until on_stream_closed(),
-    // which may run as soon as the returned handler retires the connection.
+    // Ends the stream, and returns its former handler. This Request stays valid only until on_stream_closed()
+    // runs. That may happen during a call to the returned handler, if the handler retires the connection.
     http::ClientHandler& detach_handler() {
         if (!stream_closed() && head_sent()) {
             ++connection_->resets_;
@@ -444,8 +444,9 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
     } else if (failure.unprocessed && settings_received()) {
-        // A GOAWAY or a stream limit does not mean that the upstream is unhealthy. `reused` marks a failure
-        // as routine, so it is set here even on a new connection.
+        // A refusal because of a GOAWAY or a stream limit does not mean that the upstream is unhealthy.
+        // Callers treat a failure as routine if `reused` is true, so set `reused` for these refusals even on
+        // a new connection.
         failure.reused = got_response_ || !head_sent || !takes_requests();
         failure.reason = "the upstream refused the request, and has not processed it";
     } else if (code == ErrorCode::kProtocol || violation()) {

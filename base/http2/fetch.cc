@@ -203,8 +203,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     }
 
     void on_stayed_open() {
-        // If the loop was delayed, the server may have closed the connection without our having read the
-        // close yet. Do not report success in that case; the next read fails the fetch.
+        // If the loop was delayed, the server may already have closed the connection, although we have not
+        // read the close yet. Do not report success in that case; the next read fails the fetch.
         if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(/*fin_counts=*/true))
             finish();
     }

@@ -8,8 +8,9 @@ namespace outrider::http2 {
 namespace {
 constexpr std::size_t kHardLimitFactor = 4;  // times the limits
 
-// Lifts the HTTP/1.1 parser's limits on the size and number of headers. add() has already applied them to the
-// peer's fields, and the lines that this file adds must not count against them.
+// Lifts the HTTP/1.1 parser's limits on the size and number of headers. add() has already applied those
+// limits to the peer's fields. The parser also sees the lines that this file adds, which must not count
+// against the limits.
 http::ParserLimits without_head_limits(http::ParserLimits limits) {
     limits.head_bytes_max = INT32_MAX;
     limits.fields_max = INT32_MAX;
@@ -127,7 +128,7 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     if (!cookies_.empty()) add_line("cookie", cookies_);
     if (more && !facts_.has_length) add_line("transfer-encoding", "chunked");
 
-    // Some HTTP/1.1 servers respond 411 without a length (RFC 9110 section 8.6).
+    // Some HTTP/1.1 servers respond 411 to a request without Content-Length (RFC 9110 section 8.6).
     const std::string_view method = part(facts_.method);
     if (!more && !facts_.has_length && (method == "POST" || method == "PUT" || method == "PATCH"))
         add_line("content-length", "0");

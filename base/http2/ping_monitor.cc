@@ -18,7 +18,8 @@ PingMonitor::Step PingMonitor::check(Instant now, Instant last_read, bool acked)
 
     const Instant strike_free_at = pinged_since_response_ ? *pinged_at_ + kWithoutStrike : now;
 
-    // Risk a "too_many_pings" strike (see ping_monitor.h) only if the server became suspect after the last
+    // A PING before `strike_free_at` counts toward a gRPC server's "too_many_pings" limit, which
+    // ping_monitor.h calls a strike. Risk one strike, but only if the server became suspect after the last
     // PING.
     const bool may_strike = pinged_since_response_ && !has_strike_ && *suspect_since_ > *pinged_at_;
     const Instant due = std::max(last_read + kQuiet, may_strike ? now : strike_free_at);

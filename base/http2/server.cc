@@ -10,7 +10,8 @@ http::ServerLimits page_limits(Duration idle_timeout) {
     limits.body_idle_timeout = std::chrono::seconds(10);
     limits.idle_timeout = idle_timeout;
 
-    // Disable HTTP/2, so that the connection limit also bounds how many pages are built at once.
+    // Disable HTTP/2, which would let one connection request many pages in parallel. The connection limit
+    // then also bounds how many pages are built at once.
     limits.http2 = false;
     return limits;
 }
@@ -32,8 +33,9 @@ Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
 
 bool Server::make_room(int fd) {
     // Some file descriptors are reserved for servers like this one (uv::OpenFiles). Each port may use a third
-    // of them, so that some remain for accept(). At that limit, evict a connection that holds a reserved
-    // descriptor. Freeing an unreserved one would not help, because any listener could take it.
+    // of the reserved descriptors, so that some remain for accept(). When this port has used its third, evict
+    // a connection that holds a reserved descriptor. Freeing an unreserved descriptor would not help, because
+    // any listener could take it.
     const uv::OpenFiles& files = capacity_.files;
     if (files.all > files.shared && std::cmp_greater_equal(fd, files.shared)) {
         std::uint64_t reserved_in_use = 0;
@@ -44,8 +46,9 @@ bool Server::make_room(int fd) {
 
     if (connection_count_ < capacity_.connections_max) return true;
 
-    // connection_count_ includes connections that are closing, so the open ones are counted anew. Refused
-    // connections linger above the limit, so several evictions may be needed.
+    // connection_count_ includes connections that are closing, so count the open ones here. Refused
+    // connections stay open for a while (base/http/linger.h), so the count may exceed the limit, and several
+    // evictions may be needed.
     std::size_t open = 0;
     for (const http::AcceptedConnection& connection : connections_)
         open += connection.transport().closing() ? 0 : 1;

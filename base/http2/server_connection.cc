@@ -11,12 +11,13 @@ constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAW
 // Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
 constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
-// A connection with requests may be evicted as a whole once it has been stuck for this long: on output that
-// the client does not read, on an unfinished header block, or on one read of postponed input.
+// A connection with requests may be evicted as a whole once it has been stuck for this long. A connection is
+// stuck while the client does not read its output, while a header block is unfinished, or while the input
+// from one read remains postponed.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
-// A light connection may still start parallel requests when memory is nearly full. A connection is light if
-// the fixed cost of its requests plus the headers of the current read is at most this size. Bodies, and the
-// headers of earlier reads, are not counted.
+// A light connection may still start parallel requests when memory is nearly full. To decide whether a
+// connection is light, add up http::kStreamBytes for each of its requests and the size of the headers in the
+// current read. The sum must be at most this size. Bodies, and the headers of earlier reads, are not counted.
 constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
@@ -139,9 +140,9 @@ bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
     const Budget& budget = loop().budget();
     if (budget.admits_parallel_request(more_bytes) && budget.free_bytes() >= 0) return true;
 
-    // Memory is short. A flood can use up everything below kNearlyFull in a single read, before anything is
-    // evicted. To keep serving other clients, half of the memory above that level is reserved for connections
-    // with few requests.
+    // Memory is short. In a single read, before anything is evicted, a flood can fill the budget up to
+    // Budget::Level::kNearlyFull. To keep serving other clients, let light connections (see
+    // kLightConnectionBytes) use half of the memory above that level.
     const std::size_t head_bytes = earlier_decoded_bytes_ + decoded_bytes();
     const bool is_light = active_requests() * http::kStreamBytes + head_bytes <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
@@ -229,9 +230,10 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
     const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0) +
                                  (postponed_input_ ? postponed_input_->charge.bytes() : 0);
 
-    // One connection from a proxy in front of Outrider carries both healthy clients and slow readers. So
-    // offer a connection with requests for eviction only if it is stuck, and holds at least as much memory
-    // itself as its evictable streams do.
+    // A proxy in front of Outrider may send the requests of healthy clients and of slow readers over the same
+    // connection, and evicting that connection would fail them all. So a connection with requests becomes a
+    // candidate only if it is stuck, and its own buffers hold at least as much memory as those of its
+    // evictable streams.
     if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
 
     // If the next request has already arrived, the idle time before it must not count toward eviction.

@@ -76,8 +76,9 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     // Headers count against the memory budget, because HPACK lets a client send large headers in a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
 
-    // A stream with a body is charged as buffered rather than fixed bytes, so that a burst of such streams
-    // does not delay the narrowing of windows (Budget::narrows_windows()).
+    // For a stream with a body, charge http::kStreamBytes as buffered bytes rather than as fixed bytes.
+    // HTTP/2 receive windows shrink once the buffered bytes pass a threshold (Budget::narrows_windows()). If
+    // these streams counted as fixed bytes, a burst of uploads would reach that threshold later.
     fixed_charge_.set(budget, more ? 0 : http::kStreamBytes);
     count_memory(/*output_bytes=*/0);
     request_ = bad ? http::RequestHead() : owner.scratch().request;
@@ -303,8 +304,8 @@ Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
 
-    // An evicted stream's memory has already been given to others, so reset the stream rather than let its
-    // 503 wait for a closed window.
+    // An evicted stream's memory has already been given to other requests. If its 503 response has not been
+    // sent completely, reset the stream instead of waiting for the flow-control window to open.
     if (state_.evicted && !end_sent()) {
         reset(ErrorCode::kCancel);
         return Instant::max();
@@ -319,8 +320,9 @@ Instant ServerStream::check(Instant now) {
     return std::min({body, check_reader(now), check_held_end(now)});
 }
 
-// Sends a held END_STREAM once the upload has stopped, because the client may be waiting for that flag. While
-// we pause the upload ourselves, the wait is longer.
+// Sends the END_STREAM that end_early() has held back, once the client has stopped uploading. The client may
+// be waiting for that flag. If we have paused the upload ourselves, allow a longer silence before sending the
+// flag.
 Instant ServerStream::check_held_end(Instant now) {
     if (!state_.end_held_since) return Instant::max();
     const Instant due = *state_.end_held_since + (window_held() ? http::Linger::kMax : kHeldEndSilence);
@@ -425,8 +427,10 @@ Instant ServerStream::check_reader(Instant now) {
 
 // Resets a stream whose response has ended before its request. RFC 9113 section 8.1 allows an immediate
 // reset, but curl, Java and Node then drop the response, so the reset is normally delayed. It is immediate in
-// three cases: for a gRPC call, which its status has already ended; for a client that waits for 100 Continue,
-// and so has no upload to finish; and when the memory is needed now.
+// three cases:
+//   * the stream is a gRPC call, which is over once its status has been sent
+//   * the client waits for 100 Continue, and so has no upload to finish
+//   * the stream's memory is needed now
 Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
     const Instant end =

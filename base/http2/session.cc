@@ -52,9 +52,10 @@ std::string refusal_frame(std::uint32_t id) {
 }
 
 // When memory is short, we announce a small ("narrow") initial stream window to the peer; see InitialWindow
-// in receive_window.h. nghttp2 must not know of it. nghttp2 would enforce the window as soon as the peer
-// acknowledges it, but a peer with several threads may still send DATA that it had queued earlier. So nghttp2
-// gets empty SETTINGS to send, and Session::send() replaces that frame with initial_window_frame().
+// in receive_window.h. This must be hidden from nghttp2, which would enforce the narrow window as soon as the
+// peer acknowledges it. A peer with several threads may still send previously queued DATA after that
+// acknowledgment. So we give nghttp2 an empty SETTINGS frame to send, and Session::send() replaces that frame
+// with initial_window_frame().
 constexpr std::string_view kEmptySettings{"\0\0\0\4\0\0\0\0\0", 9};
 
 // RFC 9113 section 6.5.1 has the format.
@@ -176,8 +177,8 @@ void Session::open_window(Stream& stream, std::size_t bytes) {
     const std::uint32_t useful = window.on_forwarded(bytes, loop().now(), round_trip_);
     const std::uint32_t wanted = initial_window_.allow(loop().now(), window, useful);
 
-    // The window grows at once to the size that the previous stream needed. In a series of large messages,
-    // that saves a round trip for each.
+    // When the window grows, make it at least as large as the previous stream needed. If the peer sends a
+    // series of large messages, this saves one round trip per message.
     if (wanted != window.size()) {
         grow_window(stream, std::max(wanted, last_window_needed_));
         last_window_needed_ = 0;
@@ -186,7 +187,8 @@ void Session::open_window(Stream& stream, std::size_t bytes) {
     send_later();
 }
 
-// Grants as much of `wanted` as the budget has to spare.
+// Grows the stream's receive window to `wanted` bytes, or to less if the memory budget cannot spare that
+// much.
 void Session::grow_window(Stream& stream, std::uint32_t wanted) {
     Stream::Wire& wire = stream.wire();
     // A step that does not double the window is not worth a frame.
@@ -226,8 +228,8 @@ void Session::adjust_initial_window() {
 }
 
 // Sends a WINDOW_UPDATE once half of a narrow window is used. nghttp2 does not know that the window is
-// narrow, and would wait for half of a full window, which the peer may not send. Call this only if the
-// stream's consumer has taken all received bytes (`withheld` is 0).
+// narrow, so it would wait until half of a full-size window is used. The narrow window never lets the peer
+// send that much. Call this only if the stream's consumer has taken all received bytes (`withheld` is 0).
 void Session::refill_narrow_window(Stream& stream) {
     const std::int32_t id = stream.wire().state.id;
     const std::int32_t used = nghttp2_session_get_stream_effective_recv_data_length(session_.get(), id);

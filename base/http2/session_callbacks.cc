@@ -50,7 +50,7 @@ std::uint8_t* bytes_of(std::string_view text) {
             case http::FieldId::kTransferEncoding:
             case http::FieldId::kUpgrade:
                 return;
-            // Values that never repeat would only evict others from HPACK's table.
+            // These values never repeat, so adding them to HPACK's table would only evict useful entries.
             case http::FieldId::kXRequestId:
             case http::FieldId::kTraceparent:
                 flags = NGHTTP2_NV_FLAG_NO_INDEX;
@@ -335,7 +335,8 @@ nghttp2_session* Session::new_session() {
     require(nghttp2_session_callbacks_new(&callbacks) == 0, "memory for nghttp2's callbacks");
     require(nghttp2_option_new(&options) == 0, "memory for nghttp2's options");
 
-    // No callback is set for invalid fields: with one, nghttp2 would drop the field and accept the message.
+    // Do not set a callback for invalid fields. If such a callback were set, nghttp2 would drop the invalid
+    // field and accept the message.
     nghttp2_session_callbacks_set_on_begin_frame_callback(callbacks, Callbacks::on_frame_begins);
     nghttp2_session_callbacks_set_on_begin_headers_callback(callbacks, Callbacks::on_fields_begin);
     nghttp2_session_callbacks_set_on_header_callback(callbacks, Callbacks::on_field);
@@ -352,7 +353,8 @@ nghttp2_session* Session::new_session() {
     // On the server side, turn off nghttp2's HTTP validation. RequestRules checks requests instead.
     nghttp2_option_set_no_http_messaging(options, side_ == Side::kServer ? 1 : 0);
 
-    // Callbacks::on_fields_complete() checks for whitespace around values instead.
+    // Turn off nghttp2's check for whitespace around values. Callbacks::on_fields_complete() does that check
+    // instead.
     nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(options, 1);
     nghttp2_option_set_max_continuations(options, kContinuationsMax);
     nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);

@@ -8,9 +8,9 @@ namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kBlockedAt = 32 * 1024;  // unsent bytes
-// While memory is short, a stream already blocks its producer at this smaller size. Receive windows are then
-// reduced so that waiting bytes stay with their sender (InitialWindow), which would be pointless if this
-// stream buffered those bytes instead.
+// While memory is short, a stream blocks its producer at this smaller number of unsent bytes. In a shortage,
+// receive windows are reduced so that waiting bytes stay with their sender (see InitialWindow). That would
+// save no memory if this stream accepted the bytes and buffered them.
 constexpr std::size_t kBlockedEarlyAt = InitialWindow::kNarrow / 4;
 // shrink_output() tolerates this many unused bytes, so that small buffers are never copied.
 constexpr std::size_t kSlack = 4096;
@@ -87,8 +87,8 @@ http::HeadWriter Stream::begin_fields(std::size_t bound) {
 }
 
 bool Stream::fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const {
-    // Skip the exact count for small headers. The count adds kFieldOverhead to each field, but even for the
-    // shortest line, the result is less than eight times the line's length.
+    // Skip the exact count for small headers. The exact count adds kFieldOverhead to each field, but even the
+    // shortest field then counts for less than eight times the length of its line.
     if (8 * fields.size() < bytes_max) return false;
     std::size_t bytes = 0;
     for_each_line({wire_.head_out.data(), fields.size()}, [&](std::string_view name, std::string_view value) {

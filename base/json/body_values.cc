@@ -38,7 +38,8 @@ BodyValue value_at(JsonMember node, std::string_view pointer) {
     return {BodyValue::Kind::kFound, std::string(string)};
 }
 
-// curl sends a form Content-Type by default, even with JSON, so the body's first character is checked too.
+// By default, curl labels a body as a form even if it is JSON. So check the body's first character as well as
+// its Content-Type.
 bool is_form(const EncodedBody& body) {
     const std::string_view type = trim_ows(body.content_type.substr(0, body.content_type.find(';')));
     const std::string_view text = trim_json(body.bytes);

@@ -43,8 +43,8 @@ std::size_t value_end(std::string_view text) {
 
 constexpr std::size_t kEscapeSize = 6;  // of "\ud83d"
 
-// Returns whether `text` begins with an escape \uDxxx whose second digit is one of `digits`. That digit is 8
-// to b in a high surrogate, and c to f in a low one.
+// Returns whether `text` begins with an escape \uDxxx in which the digit after the D is one of `digits`. That
+// digit is between 8 and b in a high surrogate, and between c and f in a low one.
 bool starts_with_surrogate(std::string_view text, std::string_view digits) {
     return text.size() >= kEscapeSize && text[0] == '\\' && text[1] == 'u' && ascii_lower(text[2]) == 'd' &&
            digits.find(ascii_lower(text[3])) != std::string_view::npos &&

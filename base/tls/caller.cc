@@ -55,7 +55,7 @@ CallerResult caller_of(std::span<const std::string> uris, std::span<const std::s
 
     if (dns_names.empty()) return {};
 
-    // Validating the DNS name also keeps a certificate from passing it off as a SPIFFE ID.
+    // This check also rejects a DNS name such as "spiffe://domain/admin", which would pass for a SPIFFE ID.
     if (!is_dns_name(dns_names[0], "*"))
         return {.caller = {}, .refusal = "the certificate's first DNS name is not valid"};
     return {to_lower(dns_names[0])};
@@ -79,7 +79,8 @@ bool is_listed(std::span<const std::string> patterns, std::string_view caller) {
     return !caller.empty() && std::any_of(patterns.begin(), patterns.end(), [&](std::string_view pattern) {
         if (!pattern.ends_with('*')) return caller == pattern;
         pattern.remove_suffix(1);
-        // A pattern for DNS names must not match SPIFFE ids, although "s*" would match "spiffe://".
+        // A pattern for DNS names must not match SPIFFE IDs. Without this check, "s*" would match every
+        // caller that starts with "spiffe://".
         const bool same_kind = pattern.empty() || pattern.starts_with(kSpiffe) == caller.starts_with(kSpiffe);
         return same_kind && caller.starts_with(pattern);
     });

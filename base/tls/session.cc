@@ -171,8 +171,8 @@ struct Session::Callbacks {
         return 1;
     }
 
-    // Finding the identity does not authenticate the client, because anyone can copy an identity. OpenSSL
-    // verifies the key afterward.
+    // Looks up a pre-shared key by the identity that the client has sent. A match does not authenticate the
+    // client, because anyone can copy an identity. OpenSSL verifies afterward that the client has the key.
     static int find_key(SSL* ssl, const unsigned char* identity, std::size_t size, SSL_SESSION** out) {
         Session& session = session_of(ssl);
         *out = nullptr;
@@ -187,9 +187,10 @@ struct Session::Callbacks {
         return 1;
     }
 
-    // Rejects a client whose key is unknown. OpenSSL would continue with certificates instead, and the client
-    // could not tell a wrong secret from a server that requires mutual TLS. This is installed as the SNI
-    // callback, which runs after find_key() for every ClientHello and can choose the alert.
+    // Rejects a client whose pre-shared key is unknown. Without this check, OpenSSL would continue with
+    // certificates, and the client could not tell a wrong secret from a server that requires mutual TLS. This
+    // function is installed as the SNI callback, because that callback runs after find_key() for every
+    // ClientHello and can choose the alert.
     static int check_hello(SSL* ssl, int* alert, void*) {
         Session& session = session_of(ssl);
         if (session.end_ == End::kClient || session.options_.keys.empty() || SSL_session_reused(ssl) == 1)

@@ -72,8 +72,8 @@ class ReservedFdScope {
     rlimit before_{};
 };
 
-// Returns true if the path holds a Unix socket file that may be deleted: either the caller knows that it is
-// `ours`, or no process listens on it anymore.
+// Returns true if the path holds a Unix socket file that may be deleted. That is the case if the caller knows
+// that the file is its own (`ours` is true), or if no process listens on the socket anymore.
 bool is_replaceable_socket(const SocketAddress& address, bool ours) {
     struct stat file{};
     if (::lstat(address.path().c_str(), &file) != 0 || !S_ISSOCK(file.st_mode)) return false;
@@ -101,8 +101,9 @@ void accept_both_families(int fd, const SocketAddress& address) {
     if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
 }
 
-// Also checks that some interface has an IPv6 address. With net.ipv6.conf.all.disable_ipv6, a socket can
-// still bind to [::], although not even loopback has such an address.
+// Returns true if the machine supports IPv6 sockets and some interface has an IPv6 address. The second check
+// is needed with net.ipv6.conf.all.disable_ipv6: a socket can then still bind to [::], although not even the
+// loopback interface has an IPv6 address.
 bool has_ipv6() {
     const int fd = ::socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fd < 0) return errno != EAFNOSUPPORT;
@@ -339,9 +340,9 @@ void Acceptor::close(Acceptor* acceptor) {
         if (done->spare_fd_ >= 0) ::close(done->spare_fd_);
         delete done;
     });
-    // Close the socket now rather than in the callback, so that no handshake completes in between. This must
-    // follow uv_close(), which removes the descriptor from epoll: once the descriptor is closed, another
-    // thread may reuse its number.
+    // Close the socket now rather than in the callback, so that no handshake completes in between. But close
+    // it only after uv_close() has removed the descriptor from epoll, because another thread may reuse the
+    // number of a closed descriptor.
     ::close(fd);
 }
 

@@ -104,10 +104,12 @@ Loop::~Loop() {
 }
 
 // Returns true if it is time to measure the unread input in this loop's sockets. That input matters because
-// cgroup v2 counts it as the process's memory, and clients may send faster than the loop reads. Each turn
-// reads every ready socket, and a stream that leaves input unread measures it itself (TcpStream::may_read()).
-// Unmeasured input therefore piles up only during a long turn. A measurement is due once the turn has lasted
-// long enough for new input to fill the rest of the memory budget.
+// cgroup v2 counts it as the process's memory, and clients may send faster than the loop reads.
+//
+// Short turns need no measurement here. Each turn reads every ready socket, and a stream that leaves input
+// unread measures that input in TcpStream::may_read(). Unmeasured input therefore piles up only during a long
+// turn. A measurement is due once the turn has lasted long enough for new input to fill the rest of the
+// memory budget.
 bool Loop::measurement_is_due() {
     if (!evict_) return false;
     constexpr std::int64_t kInputBytesPerNanosecond = 4;  // 32 Gbit/s

@@ -360,7 +360,8 @@ class Resolver::Impl {
 
     static void on_poll(uv_poll_t* handle, int status, int events) {
         const auto* poll = static_cast<const Poll*>(handle->data);
-        // On an error c-ares must look at the socket in both directions to learn of it.
+        // After a poll error, report the socket as both readable and writable, so that c-ares finds the
+        // error.
         const bool failed = status < 0;
         const ares_socket_t socket = poll->socket;
         poll->impl->process((failed || (events & UV_READABLE) != 0) ? socket : ARES_SOCKET_BAD,
@@ -407,7 +408,7 @@ class Resolver::Impl {
     std::optional<std::string> resolv_conf_ = read_resolv_conf();
 
     std::size_t lookups_in_flight_ = 0;
-    int init_status_ = ARES_SUCCESS;  // every look-up reports init errors
+    int init_status_ = ARES_SUCCESS;  // errors fail every lookup
     ares_channel hosts_ = nullptr;
     ares_channel dns_ = nullptr;
     std::unordered_map<ares_socket_t, Poll*> polls_;

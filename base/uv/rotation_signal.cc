@@ -26,8 +26,9 @@ void block_rotation_signal() {
 }
 
 void release_rotation_signal() {
-    // Install an empty handler before unblocking, so that a pending SIGUSR1 does not end the process. SIG_IGN
-    // would do that too, but unlike a handler, it would be inherited by the program that is executed next.
+    // Install an empty handler before unblocking, so that a pending SIGUSR1 does not end the process. Setting
+    // SIG_IGN would also protect the process. But the program that is executed next would inherit SIG_IGN,
+    // whereas it does not inherit a handler.
     const auto previous = std::signal(SIGUSR1, [](int) {});
     if (previous == SIG_IGN) std::signal(SIGUSR1, SIG_IGN);
     const sigset_t set = rotation_set();

@@ -10,11 +10,12 @@
 namespace outrider::uv {
 
 namespace {
-// The owner is told this long before the peer's certificate expires, so that a busy connection can drain.
+// The stream's owner is told this long before the peer's certificate expires, so that a busy connection can
+// drain.
 constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
-// A server closes a connection when the client's certificate expires. On the client side, the owner is told
-// this long before our own certificate expires. It can then close first and lose no request, even with some
-// clock skew.
+// A server closes a connection when the client's certificate expires. So when we are the client, the stream's
+// owner is told this long before our own certificate expires. The owner can then close the connection before
+// the server does, and loses no request even with some clock skew.
 constexpr std::chrono::microseconds kOwnExpiryNotice = std::chrono::seconds(3);
 // The expiry is checked this often, because the wall clock may be adjusted.
 constexpr std::chrono::microseconds kExpiryCheckInterval = std::chrono::minutes(1);
@@ -203,8 +204,9 @@ void TcpStream::Secure::continue_handshake(std::string_view data) {
     }
 
     // With Mode::kSecret, only a client that knows the secret may keep a handshake slot. A whole ClientHello
-    // proves or disproves that at once. Reject a partial one, because waiting for the rest would let any
-    // client hold a slot, and so lock out the sidecars.
+    // shows at once whether the client knows the secret. If the session has produced no response, the
+    // ClientHello was incomplete. Reject it, because waiting for the rest would let any client hold a slot,
+    // and so lock out the sidecars.
     if (needs_whole_hello && !responded) {
         fail({tls::FailureKind::kProtocol, "the client's first record is not a whole ClientHello"});
         return;

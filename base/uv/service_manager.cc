@@ -54,7 +54,7 @@ int send_datagram(std::string_view path, std::string_view text) {
 }  // namespace
 
 Result<void> InheritedSockets::take() {
-    // With another LISTEN_PID, the variables were meant for an ancestor of this process.
+    // If LISTEN_PID is not this process's id, the LISTEN_* variables were meant for an ancestor process.
     if (environment_text("LISTEN_PID") != std::to_string(::getpid())) return {};
     const std::uint64_t count = parse_decimal(environment_text("LISTEN_FDS")).value_or(0);
     for (int fd = kFirstInheritedFd; sockets_.size() < count; ++fd) {

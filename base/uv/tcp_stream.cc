@@ -30,14 +30,16 @@ constexpr std::uint64_t kUnmeasuredOutputMax = 8 * 1024;
 constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
 constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 
-// A peer with a shorter round-trip time than this gets a receive buffer of a fixed size. Otherwise the kernel
-// grows the buffer to several megabytes, which fill up whenever the stream pauses, and which only a distant
-// peer needs. The kernel doubles each SO_RCVBUF value below; its default buffer is 128 KiB.
+// If the round-trip time to the peer is shorter than this, the socket gets a receive buffer of a fixed size.
+// Otherwise the kernel would grow the buffer to several megabytes. Only a distant peer needs such a large
+// buffer, and the buffer fills up whenever the stream pauses.
+//
+// The kernel doubles each of the SO_RCVBUF values below. Its default buffer is 128 KiB.
 constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
 
-// The SO_RCVBUF for a nearby client. Every client can fill its buffer before the memory budget counts the
-// input, and with twice this size, a flood exceeded the memory limit. The drawback of a small buffer is that
-// an upload carries less per round trip.
+// The SO_RCVBUF for a nearby client. It is small, because every client can fill its buffer before the memory
+// budget counts the input. With buffers of twice this size, a flood of clients exceeded the memory limit. The
+// drawback of a small buffer is that an upload carries less per round trip.
 constexpr int kNearClientBuffer = 64 * 1024;
 
 // The SO_RCVBUF after use_small_receive_buffer(). Receiving a large response through this buffer takes up to
@@ -62,8 +64,9 @@ struct TcpStream::QueuedWrite {
     char data[1];
 };
 
-// A connection to "localhost" tries 127.0.0.1 first and then ::1, which is held here. The output also waits
-// here until one address connects, because libuv discards the writes of a socket that fails to connect.
+// A connection to "localhost" tries 127.0.0.1 first and then ::1. This struct holds the second address. It
+// also holds the output until one of the addresses connects, because libuv discards the writes of a socket
+// that fails to connect.
 struct TcpStream::Fallback {
     std::optional<SocketAddress> address;  // empty once dialed
     std::string output;
@@ -207,7 +210,8 @@ void TcpStream::dial_fallback() {
     });
 }
 
-// Defers on_connected() to the loop's next turn, as for TCP, by using the callback of an empty write.
+// Calls on_connected() for a Unix socket in the loop's next turn, as happens for a TCP socket. The callback
+// of an empty write provides that delay.
 int TcpStream::notify_connected() {
     auto* request = new uv_write_t;
     request->data = this;
@@ -278,9 +282,9 @@ void TcpStream::poll_input(bool on) {
         });
 }
 
-// Returns false if this client connection has used up its share of the turn. libuv would otherwise read a
-// busy socket up to 32 times in a row. Connections to upstreams (is_client_) are exempt, because limiting the
-// requests already limits the responses.
+// Returns false if a connection from a client has used up its share of the turn. libuv would otherwise read a
+// busy socket up to 32 times in a row. Connections on which we are the client (`is_client_`), such as those
+// to upstreams, are exempt, because limiting the requests already limits the responses.
 bool TcpStream::may_read() {
     const bool is_first_read = std::exchange(read_turn_, loop_.turn()) != loop_.turn();
     if (is_first_read || is_client_ || has_time_left()) return true;
@@ -316,7 +320,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         // Send this stream's deferred output first, so that blocked() is accurate. After an early response,
         // the owner relies on blocked() to tell whether it may close or reuse the stream.
         if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
-        // The tail of a large body is a smaller read, so the flag stays set down to a quarter of kRead.
+        // A read of at least kRead bytes sets the flag. Only a read of less than a quarter of kRead clears
+        // it, because the last read of a large body is usually smaller than kRead.
         stream->receives_large_body_ =
             static_cast<std::size_t>(size) >= (stream->receives_large_body_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
@@ -653,8 +658,9 @@ std::size_t TcpStream::read_limit_for_sink() const {
 }
 
 bool TcpStream::end_arrived() {
-    // Make this turn's output go out at once, while the result below is still current. Any deadline has that
-    // effect, because output with a deadline is never deferred.
+    // The caller should be able to write while the result of the check below is still current, so this turn's
+    // output must not be deferred. Output with a deadline is never deferred, so set a deadline that never
+    // expires.
     send_before(Instant::max());
     char byte = 0;
     const ssize_t got = ::recv(fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);

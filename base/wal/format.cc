@@ -100,8 +100,9 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint3
 std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Index first_index) {
     if (segment.size() < kSegmentHeaderBytes) return std::nullopt;
     const char* in = segment.data();
-    // The header's checksum seeds the checksums of the records. Try both the stored value and a recomputed
-    // one: if the damage hit only the checksum, or only the bytes that it covers, one of the two is right.
+    // The segment header's checksum seeds the checksums of the records, so it must be recovered. If the
+    // damage hit only the other header fields, the stored checksum is right. If the damage hit only the
+    // stored checksum, a recomputed one is right. Try both.
     for (const std::uint64_t check : {load_little<std::uint64_t>(in + kSegmentCheckAt),
                                       std::uint64_t{XXH3_64bits(in, kSegmentCheckAt)}}) {
         const SegmentHeader header{.first_index = first_index, .check = check};
@@ -202,8 +203,8 @@ std::optional<RecordView> find_next_record(const SegmentHeader& header, std::str
     for (std::uint64_t at = suspect + kRecordAlignment; at + kRecordHeaderBytes <= segment.size();
          at += kRecordAlignment) {
         const auto found = load_little<std::uint32_t>(segment.data() + at + kOrdinalAt);
-        // Rule out an implausible ordinal cheaply: the records that it implies were skipped must fit into the
-        // skipped bytes.
+        // Rule out an implausible ordinal cheaply. If this is a record, then `found - ordinal` records were
+        // skipped, and at least their headers must fit into the bytes between `suspect` and `at`.
         if (found < ordinal || found - ordinal > (at - suspect) / kRecordHeaderBytes) continue;
         RecordView record;
         if (decode_record(header, segment, at, found, record) == RecordFault::kNone) return record;

@@ -41,9 +41,9 @@ std::uint32_t SegmentReader::skip_damage() {
         ordinal_ += records_at_most(segment_.substr(offset_));
         segment_ = segment_.substr(0, offset_);
     }
-    // Treat this segment as no longer the last. A damaged segment is never truncated; a new segment is
-    // started after it. The next open() will therefore count a torn tail here as damage, and this read must
-    // agree.
+    // From now on, read this segment as if another one followed it. Recovery never truncates a damaged
+    // segment, but starts a new segment after it. Only the last segment may have a torn tail, so the next
+    // open() will count a torn tail in this segment as damage. This read must reach the same result.
     last_ = false;
     return ordinal_ - before;
 }

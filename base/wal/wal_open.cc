@@ -120,7 +120,8 @@ Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_
         note_damage(segments_[position - 1], segments_[position - 1].bytes,
                     segment.first_index.value - next_index_.value);
     }
-    // After damage, next_index_ is only an estimate, so this segment's name corrects it.
+    // If the previous segment was damaged, next_index_ is only an estimate. Replace it with the first index
+    // from this segment's file name.
     if (position > 0 && segments_[position - 1].damaged) next_index_ = segment.first_index;
 
     const Result<SegmentHeader> header = decode_segment_header(bytes, options_.version);
@@ -231,7 +232,8 @@ Result<void> Wal::load(Segment& segment, Buffer& buffer) {
     return {};
 }
 
-// A segment must belong to this log and follow the previous segment, whose end is next_index_, without a gap.
+// Checks that a segment belongs to this log, and that it begins at next_index_, where the previous segment
+// ended.
 Result<void> Wal::check_continuity(std::size_t position, const SegmentHeader& header) const {
     const std::string name = path(segments_[position].first_index);
     if (header.first_index != segments_[position].first_index)

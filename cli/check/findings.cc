@@ -285,8 +285,8 @@ void Checks::check_stores() {
                           "Make sure that the key store is working. For PostgreSQL, apply `outrider schema "
                           "postgres` again.");
     } else if (const PodsByValue by_databases = pods_by_databases(asked_); by_databases.size() > 1) {
-        // This finding may be temporary: after a database restart or failover, a pod reports the earlier
-        // start until its next poll.
+        // This finding may be temporary. After a database restart or failover, a pod still reports the
+        // server's previous start time until it polls the database again.
         add_brief_finding("store",
                           "the pods use different copies of a database, so a retry may be executed twice: " +
                               listed(by_databases),
@@ -300,8 +300,8 @@ void Checks::check_stores() {
         add("store", kOk, "the pods share one key store: " + first);
     }
 
-    // During a rollout, the pods may have different sets of namespaces, because a new route may bring its
-    // own. But one route with two namespaces is always a finding.
+    // During a rollout, the pods may have different sets of key namespaces, because a new route may add a
+    // namespace. But it is always a finding if the same route uses different namespaces on different pods.
     const bool moves_keys =
         std::ranges::any_of(namespaces_by_route, [](const auto& route) { return route.second.size() > 1; });
     if (by_namespaces.size() > 1 || moves_keys) {
@@ -362,8 +362,8 @@ void Checks::check_leaders() {
     }
 }
 
-// Ignores a Service's unrelated ports, such as one for metrics, which lead neither to the sidecar nor to the
-// service behind it.
+// Checks that the Kubernetes Services that select these pods send their traffic to the sidecar. A port that
+// leads neither to the sidecar nor to the application behind it, such as a metrics port, is ignored.
 void Checks::check_services() {
     Names selecting;
     Names leading;

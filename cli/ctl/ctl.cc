@@ -25,8 +25,8 @@ std::string_view without_scheme(std::string_view endpoint) {
 }
 
 // Takes the private key's path from OUTRIDER_KEY, but only if the value names an existing file. Some sidecars
-// keep their gossip key in a variable of that name, and an error message about a missing file must never
-// quote that secret.
+// keep their secret gossip key in OUTRIDER_KEY. If that value were treated as a path, the error message about
+// the missing file could reveal the secret.
 tls::Files with_key_from_environment(tls::Files files) {
     const std::optional<std::string> path = config::process_environment()("OUTRIDER_KEY");
     std::error_code ignored;
