@@ -29,9 +29,9 @@ namespace {
 // Holds one entry of a store, as proxy/admin/key_search.h describes it.
 using KeyEntry = nlohmann::ordered_json;
 
-// Selects entries for `keys list`. An empty field matches everything. Except for `state`, the command does
-// the filtering itself. An older sidecar would ignore filter parameters and return too many keys, which is
-// dangerous if the list is then used to release keys.
+// Selects entries for `keys list`. An empty field matches everything. The sidecar filters only by `state`,
+// and this command applies the other filters itself. An older sidecar would ignore those filters and return
+// too many keys, which is dangerous if the list is then used to release keys.
 struct KeySelection {
     std::string state;
     std::string service;
@@ -434,8 +434,9 @@ void add_keys(CLI::App& app, int& code) {
     auto* resolve =
         add("resolve", "Record whether requests with an unknown outcome took effect", resolve_entries);
     auto* key_list = add_key_argument(*resolve, options->keys);
-    // Accept any number of keys. With allow_extra_args off, CLI11 gives an option only its minimum number of
-    // words. So raise the minimum to the maximum, and use take_all() to make CLI11 accept fewer.
+    // Accept any number of keys. With allow_extra_args off, CLI11 stops collecting an option's words once it
+    // has the minimum number. So set the minimum as high as the maximum. take_all() then keeps CLI11 from
+    // rejecting a command line that has fewer words than that minimum.
     key_list->expected(key_list->get_expected_max(), key_list->get_expected_max())->take_all();
     auto* outcome = resolve->add_option_group("outcome", "What your service's records show");
     auto* executed = outcome

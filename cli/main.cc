@@ -94,7 +94,8 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
     return {first, arguments.end()};
 }
 
-// Advice for options that users often guess, where a spelling suggestion would not find the real option.
+// Advice for options that users often guess but that do not exist. These guesses are spelled so differently
+// from the real options that a "did you mean" suggestion would not help.
 constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "--ttl --window --expire ", "use --key-ttl to set how long idempotency keys are kept"},
     {"run", "--header --idempotency-header ", "use --key-header to name the header with the idempotency key"},
@@ -584,9 +585,9 @@ void CommandLine::add_commands() {
     group("Commands for the control plane", {"control", "ctl"});
 }
 
-// Returns the first argument before `--` that is neither a known option nor the value of one, or "". CLI11
-// mistakes the value of an unknown option for a file or a command, so its own error often blames a later
-// argument.
+// Returns the first argument before `--` that is neither a known option nor the value of a known option.
+// Returns "" if there is none. CLI11's own error often blames a later argument, because CLI11 mistakes the
+// value of an unknown option for a file or a command.
 std::string CommandLine::first_stray_argument() const {
     const CLI::App& command = cli::chosen_command(app_);
     std::vector<std::string> stray = app_.remaining(/*recurse=*/true);

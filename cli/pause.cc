@@ -139,8 +139,8 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
     return Error{"cannot start " + command[0] + ": " + uv::error_text(-error)};
 }
 
-// Returns the command's exit code as a shell reports it. Returns 1 if the command succeeded but the pause
-// ended before it did.
+// Returns the command's exit code as a shell reports it. Returns 1 if the command succeeded, but the pause
+// ended while the command was still running.
 int run_paused(RemotePause& remote, const std::vector<std::string>& command, const BlockedSignals& signals) {
     const Result<pid_t> pid = spawn_command(command, signals);
     if (!pid) return failed(pid.error().message);

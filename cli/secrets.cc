@@ -27,10 +27,11 @@ namespace {
 // of up to 63 characters.
 constexpr std::size_t kGossipSecretMax = 128;
 
-// Running the command with the wrong directory generates new values. If those replaced the Secret, each
-// restarted pod would lose contact with the running ones, so the API server must reject the update.
-// `immutable` achieves that for a Secret from an earlier run. The custom type achieves it for a Secret that
-// was created by hand, because a Secret's type cannot change.
+// If `outrider secrets` runs with the wrong directory, it generates new values. If the new values replaced
+// the existing Secret, each restarted pod would lose contact with the running pods. So this manifest is
+// written to make the API server reject such an update. A Secret from an earlier run cannot be updated
+// because it is `immutable`. A Secret that was created by hand cannot be updated because this manifest has a
+// custom type, and a Secret's type cannot change.
 constexpr const char* kSecretManifest = R"(---
 apiVersion: v1
 kind: Secret

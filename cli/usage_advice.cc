@@ -49,7 +49,7 @@ constexpr OptionAdvice kCommandAdvice[] = {
     {"snapshot ctl", "backup ", "use `outrider ctl snapshot save FILE` to back up the control plane"},
 };
 
-// Returns the advice of the first row that applies to `command` and lists a word that satisfies `matches`.
+// Returns the advice of the first row for `command` in which `matches` accepts one of the listed guesses.
 // Returns "" if there is no such row.
 std::string find_advice(std::span<const OptionAdvice> rows, const CLI::App& command,
                         const std::function<bool(std::string_view)>& matches) {

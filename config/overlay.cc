@@ -65,9 +65,9 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
     return out;
 }
 
-// For each route with a leader_guard in the local config file, finds the first route of the config version
-// that matches all of the guarded route's requests. If there is none, the pointer is one past the version's
-// last route.
+// Maps each guarded route of the local config file to its covering route. The covering route is the first
+// route of the config version that matches all of the guarded route's requests. If there is no such route,
+// the pointer is one past the version's last route.
 using CoveringRoutes = std::map<const RouteSettings*, const RouteSettings*>;
 
 CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
@@ -82,13 +82,14 @@ CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
     return out;
 }
 
-// Returns whether `route`, from the config version, may reach an endpoint that the local config file protects
-// with a leader_guard. `own_routes` are the file's routes to that endpoint. The file may let some requests
-// bypass the guard, such as health checks. A version may let only those same requests bypass it.
+// Returns whether `route`, from the config version, is allowed to reach an endpoint that the local config
+// file protects with a leader_guard. `own_routes` are the file's routes to that endpoint. The file may let
+// some requests, such as health checks, bypass the guard. A config version must not let any other requests
+// bypass the guard.
 bool is_allowed_by_local_config(const RouteSettings& route, const CoveringRoutes& covering,
                                 const std::set<const RouteSettings*>& own_routes) {
-    // True while `route` cannot get the requests of any guarded route seen so far, because earlier routes of
-    // the version take those requests.
+    // Stays true as long as every guarded route that this loop has passed has a covering route before
+    // `route`. In that case, the requests of those guarded routes never reach `route`.
     bool shielded = true;
     for (const RouteSettings* const own_route : own_routes) {
         if (!route.leader_guard.empty() && own_route->leader_guard == route.leader_guard) return true;
@@ -237,8 +238,8 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     // Older releases of `outrider ctl` stored the whole file as a version.
     std::erase_if(version_document.members, [](const Member& section) { return !is_routing(section.key); });
     check_variables(own_document, version_document, diagnostics);
-    // Stop before reading any values. Even a diagnostic that omits the value would leak information about a
-    // forbidden variable.
+    // If the version uses a variable that it may not read, stop before reading any values. A later diagnostic
+    // could leak information about that variable, even without quoting its value.
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
 
     ReadContext context{diagnostics, env, all_keys};
@@ -268,8 +269,9 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
         if (found.unknown_key) found.reason += "; this is outrider " OUTRIDER_VERSION;
     }
 
-    // Run the safety checks after the variables are concealed. Their messages quote no values, and concealing
-    // would garble a message in which a word happens to equal a variable's value.
+    // Run the safety checks only now, so that their messages do not pass through conceal() above. These
+    // messages quote no values, so they need no concealing. conceal() would garble a message in which a word
+    // happens to equal a variable's value.
     if (valid && proposal != nullptr)
         check_safety_checks({*alone.settings, own_document}, {settings, version_document}, *proposal, env,
                             diagnostics);

@@ -91,9 +91,9 @@ void add_member_add(CLI::App& member, const CtlOptionsPtr& options) {
             request.add_peerurls(peer_url(peer));
         request.set_islearner(arguments->learner);
 
-        // Read the member list first, because the write that adds the member cannot be retried. If no node is
-        // up yet, the read waits for one. The client has then settled on a control plane before it sends the
-        // write.
+        // The write that adds the member cannot be retried, so read the member list first. The read waits
+        // until a node is up and the client has chosen which control plane to use. Only then is the write
+        // sent.
         run.execute(v3::MemberListRequest(), [&run, request](const v3::MemberListResponse&) {
             run.show(request, [](const v3::MemberAddResponse& response) {
                 return "member " + hex_id(response.member().id()) + " added\n" + table_of(response.members());

@@ -1,5 +1,6 @@
-// Implements the command line of `outrider ctl rollout`, and runs its commands apply, undo and abort.
-// A rollout::Command makes their decisions; this file supplies the lease, the timer and the transactions.
+// Implements the command line of `outrider ctl rollout`, and runs the commands apply, undo and abort. A
+// rollout::Command decides what to do at each step. This file supplies the lease and the timer, and sends the
+// transactions.
 #include <algorithm>
 #include <charconv>
 #include <csignal>
@@ -37,7 +38,7 @@ constexpr int kExitPartial = 3;
 struct RolloutArguments {
     CtlOptionsPtr options;
     rollout::Plan plan;
-    std::optional<rollout::Undo::Request> undo_request;  // undo and abort
+    std::optional<rollout::Undo::Request> undo_request;  // only for undo and abort
     std::string path;
     std::string signed_by;
     std::optional<std::uint64_t> number;  // history N, undo --to N
@@ -152,16 +153,18 @@ class RolloutRun final : private Timer {
 
     CtlRun& run_;
     RolloutArguments arguments_;
-    std::unique_ptr<Command> command_;  // null before the lease
+    std::unique_ptr<Command> command_;  // null until lease is granted
     client::Lease lease_;
     uv::Signals signals_;
     bool signalled_ = false;
     bool ended_ = false;
 };
 
-// Tells `done` whether the sidecars' registrations and reports can be read. If they cannot, an undo proceeds
-// without them. The control plane has just responded to another read, so if all attempts fail, the likely
-// cause is forged registrations or reports that make the response too large.
+// Tells `done` whether the sidecars' registrations and reports can be read. If they cannot be read, an undo
+// proceeds without them.
+//
+// This function runs right after another read has succeeded, so the control plane is reachable. If all
+// attempts still fail, the likely cause is that forged registrations or reports make the response too large.
 void probe_sidecars(CtlRun& run, const rollout::Keys& keys, int attempts,
                     std::function<void(bool readable)> done) {
     store::TxnRequest txn;
@@ -185,8 +188,8 @@ int run_rollout(RolloutArguments& arguments) {
         arguments.plan.reads_sidecars = readable;
         rollout_run.emplace(run, arguments);
     };
-    // Start with a read, to fail with a clear error if the control plane is unreachable. Requesting the lease
-    // would only retry forever, without reporting why.
+    // Start with a read, which fails with a clear error if the control plane is unreachable. The request for
+    // the lease would keep retrying instead, and would not report the cause.
     return run.run([&] {
         read_view(run, keys, {rollout::get(keys.current())}, [&](const rollout::View&) {
             if (arguments.undo_request) {

@@ -104,7 +104,7 @@ class BackupReceiver {
     bool received_a_line_ = false;
 };
 
-// Describes the outcome of one download, which has succeeded if both problems are empty. After a local
+// Describes the outcome of one download. The download has succeeded if both strings are empty. After a local
 // problem, such as a full disk, no other endpoint is tried.
 struct Download {
     std::string endpoint_problem{};
@@ -152,8 +152,9 @@ Download download(const std::string& endpoint, const std::string& name, const Sn
     return {};
 }
 
-// The endpoints may belong to different control planes by mistake. Returns the ID of the one that other ctl
-// commands would choose, or 0 if there is no choice to make or no endpoint reports an ID.
+// Returns the ID of the control plane to back up, in case the user has listed endpoints of several control
+// planes by mistake. The choice is the same as in other ctl commands. Returns 0 if there is no choice to
+// make, or if no endpoint reports an ID.
 Result<std::uint64_t> cluster_to_save(const CtlOptions& options, const SnapshotSave& save) {
     if (save.endpoints.size() == 1 || !save.data.empty()) return std::uint64_t{0};
 
@@ -162,8 +163,9 @@ Result<std::uint64_t> cluster_to_save(const CtlOptions& options, const SnapshotS
         run.client().call(v3::StatusRequest(), run.call_options(), [&](const auto&) { run.finish(); });
     });
 
-    // With --stale, refuse to choose between different IDs. That option is meant for a control plane that has
-    // no leader, and client::ClusterChoice could then prefer a node of another control plane that has one.
+    // With --stale, refuse to choose between different control planes. --stale is meant for a control plane
+    // that has no leader. client::ClusterChoice could prefer a control plane that does have a leader, which
+    // would be the wrong one.
     const client::ClusterChoice& choice = run.client().cluster_choice();
     if (choice.ids_differ() && (choice.followed() == 0 || save.stale)) {
         return Error{
@@ -199,9 +201,9 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
         "reads from a running node, and may miss its latest writes."};
 }
 
-// Returns the file to write: `named`, or its target if it is a symbolic link. An existing file is accepted
-// only with `force`, and only if it is a regular file, because the final rename would also replace a device
-// or a pipe.
+// Returns the file to write: `named`, or its target if `named` is a symbolic link. An existing file is
+// accepted only with `force`. It must also be a regular file, because the backup is later renamed to this
+// path, which would replace even a device or a pipe.
 Result<std::string> target_of(const std::string& named, bool force) {
     namespace fs = std::filesystem;
     if (named == "-") return Error{"cannot write a backup to standard output; specify a file name"};

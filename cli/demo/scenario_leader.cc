@@ -1,5 +1,6 @@
-// Shows a failover, and why a lease alone is not enough: a write of the dead leader is still on its way, and
-// only its fencing token lets the storage refuse that write. All tokens are read from the ledgers' journal.
+// Shows a failover, and why a lease alone is not enough. When the leader dies, one of its writes is still in
+// flight. Only the fencing token lets the storage refuse that late write. The scenario reads all tokens from
+// the ledgers' journal.
 #include <algorithm>
 #include <fstream>
 
@@ -101,8 +102,9 @@ void kill_with_write_in_flight(Stage& stage, const Member& leader) {
     stage.wait_for("the leader to send the late write", [&] {
         return metric(leader.sidecar.admin_port, R"(outrider_upstream_in_flight{cluster="app")") > 0;
     });
-    // The sidecar may still be connecting to the ledger, so wait for one more response before the kill. The
-    // sidecar has a single worker, which sends the payment before it answers this request with 404.
+    // The sidecar may still be connecting to the ledger, and must not be killed before it has sent the
+    // payment. So send a request that matches no route, and wait for the 404. The sidecar has a single
+    // worker, which sends the payment before it answers that request.
     ask(leader.sidecar.port, {.path = "/no-route"});
     leader.sidecar.process.kill();
 }

@@ -45,9 +45,9 @@ std::optional<bool> has_listener(const config::HostPort& address) {
     return proxy::is_listening(*target);
 }
 
-// Fails if the sidecar would be unable to open its listeners once the service has started. Otherwise returns
-// the addresses of the listeners that have no inherited socket. As a side effect, it keeps the inherited
-// sockets from being passed on to the service.
+// Checks that the sidecar will be able to open its listeners, which it does only after the service has
+// started. Returns the addresses of the listeners that have no inherited socket. As a side effect, the
+// service will not inherit the sockets that this process has inherited.
 Result<std::vector<config::HostPort>> check_own_ports(
     const std::vector<config::ListenerSettings>& listeners) {
     uv::InheritedSockets inherited;
@@ -192,7 +192,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         stop_began_ = uv::read_boot_clock();
     }
 
-    // If this class did not begin the drain, it was requested through the admin API.
+    // Runs when the server is asked to drain. If the shutdown has not begun yet, the request came through the
+    // admin API.
     void on_drain() {
         if (stopping()) return;
         stop_was_requested_ = true;
@@ -216,9 +217,9 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
 
     Duration drain_timeout() const { return server_->snapshot().settings.drain.timeout; }
 
-    // Returns true while the service's stop signal should wait for requests in flight. It waits longer for
-    // requests with idempotency keys. A client can retry any other request, but interrupting one with a key
-    // leaves that key with an unknown outcome.
+    // Returns true while the stop signal to the service should be delayed, so that requests in flight can
+    // finish. The delay is longer for requests with an idempotency key, because interrupting such a request
+    // leaves its key with an unknown outcome. A client can simply retry any other request.
     bool awaits_requests(Instant now) const {
         const bool awaits_keys = stop_was_requested_ && server_->has_keyed_requests();
         return now - stop_began_ < (awaits_keys ? drain_timeout() : std::min(kRequestGrace, drain_timeout()));
@@ -265,7 +266,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         if (gone_at_) {
             server_->fail_queued_requests();
             // Give slow clients time to read their last responses. If the service crashed, keep that time
-            // short, so that they do not delay the restart.
+            // short, so that slow clients do not delay the restart.
             const Duration grace = stop_was_requested_ ? drain_timeout() : kRequestGrace;
             if (now >= *gone_at_ + grace) {
                 server_->shutdown_now();
@@ -297,7 +298,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
 }  // namespace
 
 int run_application(const ApplicationOptions& options) {
-    // A shell's background job inherits an ignored SIGINT, but SIGINT must still start a drain.
+    // A shell starts its background jobs with SIGINT ignored. Undo that, because SIGINT must start a drain.
     std::signal(SIGINT, SIG_DFL);
     const Result<int> signals = take_signals();
     if (!signals) return failed(signals.error().message);

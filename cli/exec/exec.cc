@@ -30,7 +30,8 @@ using leadership::Wrapper;
 
 constexpr std::size_t kExecLineMax = 1000;
 
-// Writes a line to stderr. A line that would block is dropped, because reports to the sidecar must go on.
+// Writes a line to stderr. The line is dropped if the write would block, because the wrapper must keep
+// sending reports to the sidecar.
 void say(const std::string& text) {
     write_lines_if_ready(STDERR_FILENO, "outrider exec: " + text.substr(0, kExecLineMax) + "\n");
 }
@@ -40,8 +41,8 @@ std::uint64_t random_wrapper_id() {
     return std::uniform_int_distribution<std::uint64_t>(1)(device);
 }
 
-// The wrapper sends reports to its sidecar, which normally responds with an order (leadership::Wrapper).
-// Returns an error message for a response that is not an order.
+// Returns an error message for an unexpected response to one of the wrapper's reports. The sidecar normally
+// responds to each report with an order (see leadership::Wrapper).
 std::string refusal_text(const std::string& address, const http::FetchResult& result) {
     const auto json = json::parse_document(result.body);
     const auto detail = json.find("detail");

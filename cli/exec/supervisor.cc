@@ -37,8 +37,9 @@ void kill_group_on_close(const std::array<int, 2>& pipe) {
     }
 }
 
-// Replaces stdin with /dev/null if the wrapper is a background job. The program runs in another session,
-// where the shell's job control cannot stop it from reading the terminal and taking the shell's input.
+// Replaces stdin with /dev/null if the wrapper is a background job. A shell's job control normally stops a
+// background job that reads from the terminal. The program runs in another session, where job control does
+// not apply, so the program could otherwise consume input that is meant for the shell.
 void leave_input_to_foreground() {
     const pid_t foreground = ::tcgetpgrp(STDIN_FILENO);
     if (foreground > 0 && foreground != ::getpgrp())
@@ -81,10 +82,13 @@ bool reap_program(Supervision& shared, pid_t& first) {
     }
 }
 
-// Signals the program's first process. Once that process has exited, signals each process that it left
-// behind, because a shell or npm exits without passing the signal on. Other descendants, such as a server's
-// workers, are not signaled: they would lose their tasks, and their server stops them gracefully. `signalled`
-// records the recipients, so that each gets the signal only once.
+// Signals the program's first process. After the first process has exited, signals each orphan that it left
+// behind, because a shell or npm exits without passing the signal on.
+//
+// Other descendants, such as a server's workers, do not get the signal. A worker would drop its tasks if it
+// were signaled directly, whereas the server stops its workers gracefully.
+//
+// `signalled` records the recipients, so that each gets the signal only once.
 void signal_program(int number, pid_t first, std::set<pid_t>& signalled) {
     const auto signal_once = [&](pid_t pid) {
         const bool is_new = signalled.insert(pid).second;

@@ -18,8 +18,8 @@ namespace outrider::cli {
 
 namespace {
 
-// Opens /dev/null for each closed standard stream, so that the wrapper's own descriptors cannot take its
-// number.
+// Opens /dev/null for each closed standard stream. Otherwise, a file that the wrapper opens later could get
+// descriptor 0, 1 or 2.
 void open_standard_streams() {
     for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
         if (::fcntl(fd, F_GETFD) < 0) ::open("/dev/null", O_RDWR);

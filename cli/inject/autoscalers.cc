@@ -19,8 +19,8 @@ bool refers_to(const Json& reference, const Json& object) {
            at(object, "kind") == (kind.empty() ? "Deployment" : kind);
 }
 
-// Returns the name of the container that accounts for all of the original pod's resource usage and requests,
-// or "" if there is no single such container.
+// Returns the name of the original pod's only container. Returns "" if anything else adds to the pod's
+// resource usage or requests: a second container, another sidecar, or pod-level `resources`.
 std::string sole_container(const Json& pod) {
     const auto is_other_sidecar = [](const Json& container) {
         return at(container, "restartPolicy") == "Always" && at(container, "name") != "outrider";
@@ -99,7 +99,7 @@ void mention_unseen_autoscaler(const Workload& workload) {
     const std::string advice =
         "if the workload has an autoscaler, add it to the input; without metrics of type ContainerResource, "
         "it includes the sidecar in its metrics and may remove busy pods";
-    // A missing `replicas` suggests that an autoscaler sets that field, so use a warning instead of a note.
+    // If `replicas` is missing, an autoscaler probably sets it, so use a warning instead of a note.
     if (at(workload.object(), "spec", "replicas").is_null()) {
         workload.warn(advice);
     } else {

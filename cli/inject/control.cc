@@ -23,9 +23,8 @@ constexpr const char* kStateVolume = "outrider-state";
 constexpr const char* kStateDirectory = "/var/lib/outrider-state";
 constexpr std::uint16_t kDnsPort = 53;
 
-// Returns a name that is valid as a label value, and also as a Service name once "-outrider-gossip" is
-// appended. A workload's name is replaced with a digest if it is too long, contains dots, or begins with a
-// digit.
+// Returns `name`, or a digest of it if the name is too long, contains dots, or begins with a digit. The
+// result is a valid label value. With "-outrider-gossip" appended, it is also a valid Service name.
 std::string short_dns_label(const std::string& name) {
     constexpr std::size_t kLengthMax = 47;
     const bool fits = is_namespace_name(name) && name.size() <= kLengthMax && ascii_letter(name.front());
@@ -64,9 +63,10 @@ void add_control_variables(const Workload& workload, const InjectPlan& plan, Jso
     set_from_secret("OUTRIDER_ROLLOUT_PUBLIC_KEY", "rollout-public-key");
     set_from_secret("OUTRIDER_GOSSIP_SECRET", "gossip-secret");
 
-    // Give each gossip pool (the sidecars of one service) its own key. With a shared key, two pools would
-    // merge when a pod in one pool gets an address that a pod in the other used to have. NetworkPolicies
-    // block gossip between the pools, so live members would then look dead.
+    // Give each gossip pool (the sidecars of one service) its own key. Pod addresses are reused, so a sidecar
+    // may send gossip to an address that now belongs to a pod of another pool. With a shared key, the two
+    // pools would then merge. Live members of the merged pool would look dead, because NetworkPolicies block
+    // gossip between the original pools.
     set_value("OUTRIDER_GOSSIP_POOL_KEY",
               "$(OUTRIDER_GOSSIP_SECRET).$(POD_NAMESPACE)." + gossip_pool(workload, plan));
 

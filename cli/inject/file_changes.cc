@@ -73,8 +73,9 @@ void merge_routes(std::vector<Value>& routes, const std::vector<Value>& changes)
         return table_name(route) != "app" || config::member_named(route, "match") != nullptr;
     });
 
-    // Insert the generated routes that the user did not change. `app` goes last. The others are for metrics
-    // scrapes, and go before any more general route, which would send the scrapes to the leader.
+    // Insert the generated routes that the user did not change. The route `app` goes last. Every other
+    // generated route serves metrics scrapes. Such a route must come before any more general route, because
+    // the general route would send the scrapes to the leader.
     for (Value& own : unchanged) {
         const auto is_more_general = [&own](const Value& route) {
             return forwards(route) && covers_paths(route, own) && !covers_paths(own, route);
@@ -192,7 +193,8 @@ void find_origins(const Value& merged, const Value& change, Origins& origins) {
     for (const Value& element : change.elements)
         unmatched.emplace(table_name(element), &element);
     absent.at = {};
-    // The route copies that --exactly-once makes come right before their original, and share its lines.
+    // --exactly-once inserts copies of a route right before the original route. Map each copy to the same
+    // lines of the user's file as the original.
     std::vector<const Value*> copies;
     for (const Value& element : merged.elements) {
         const auto [same, end] = unmatched.equal_range(table_name(element));

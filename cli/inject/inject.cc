@@ -199,9 +199,10 @@ class Injector {
         ++injected_;
     }
 
-    // With --service, all workloads in a namespace share their idempotency keys, which is right only if they
-    // are the same application. So refuse a workload that is behind Kubernetes Services, but shares none of
-    // them with the first such workload.
+    // With --service, all workloads in a namespace share their idempotency keys. That is correct only if they
+    // are the same application. To check this, remember which Kubernetes Services select the namespace's
+    // first workload, and refuse a later workload that none of those Services selects. Workloads without any
+    // Service are ignored.
     void refuse_second_application(const Workload& workload, const std::string& space) {
         std::vector<const Json*> own;
         for (const Manifest* service : workload.services())

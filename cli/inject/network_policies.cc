@@ -58,8 +58,8 @@ bool isolates(const Workload& workload, const Json& policy, const std::string& t
            matches_pods(at(policy, "spec", "podSelector"), workload);
 }
 
-// Returns the end of the port range through which the rule admits this TCP port, or 0 if it does not admit
-// the port.
+// Returns 0 if the rule does not admit this TCP port. Otherwise returns the last port of the range that
+// admits it. For example, a rule for ports 8000 to 8100 gives 8100 for port 8080.
 std::uint16_t admitted_up_to(const Json& rule, std::uint16_t number, const std::string& name = "") {
     for (const Json& entry : items_of(at(rule, "ports"))) {
         const Json& port = at(entry, "port");
@@ -86,8 +86,8 @@ Json missing_ports(const Workload& workload, const InjectPlan& plan, const Json&
     // Add the sidecar's port by number even if the rule admits it by name. The sidecar is an init container,
     // and some network plugins ignore the port names of init containers.
     if (admitted_up_to(rule, plan.port) == 0) ports.push_back({{"port", plan.port}});
-    // Clients of a headless Service still connect to the original port. A rule that admitted that port by
-    // name no longer does once the name has moved to the sidecar, so add its number.
+    // Clients of a headless Service still connect to the original port. If the rule admits that port only by
+    // name, add the port's number, because the name moves to the sidecar's port.
     const auto is_headless = [](const Manifest* one) {
         return at(*one->given, "spec", "clusterIP") == "None";
     };
@@ -130,7 +130,7 @@ void append_once(Json& list, const Json& item) {
         list.push_back(item);
 }
 
-// Lets the pods that may call the service's port call the sidecar's port too.
+// If the policy lets pods connect to the service's port, lets them connect to the sidecar's port too.
 void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& policy) {
     for (const Json& rule : items_of(at(*policy.given, "spec", "egress"))) {
         const Json ports = missing_ports(workload, plan, rule);
@@ -146,8 +146,9 @@ void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& pol
     }
 }
 
-// Adds the sidecar's port to a policy that selects only this workload. A policy that also selects other pods
-// stays as it is, and the new rules go into `own`, the spec of the policy NAME-outrider.
+// If the policy selects only this workload, adds the sidecar's port to its ingress rules. If the policy also
+// selects other pods, leaves it unchanged and adds the new rules to `own` instead. `own` is the spec of
+// NAME-outrider, a separate policy that inject creates for this workload.
 void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& policy, Json& own) {
     const Json& spec = at(*policy.given, "spec");
     const bool alone = !own_labels(workload).empty() &&
@@ -189,9 +190,9 @@ void check_own_calls(const Workload& workload, const InjectPlan& plan, const Jso
                               "the store's port and for DNS");
 }
 
-// Adds the policy NAME-outrider. It does not use add_lasting(), as the service account does, because it must
-// be deleted when it is removed from the manifests. Otherwise it would keep the pods isolated after the user
-// has deleted the other policies.
+// Adds the policy NAME-outrider. Deployment tools must delete this policy when it is removed from the
+// manifests, so this function does not use add_lasting(). A leftover policy would keep the pods isolated
+// after the user has deleted the other policies.
 void add_own_policy(Workload& workload, const Json& spec) {
     Json& policy =
         workload.add("networking.k8s.io/v1", "NetworkPolicy", name_of(workload.object()) + "-outrider");

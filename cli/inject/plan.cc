@@ -35,8 +35,9 @@ std::string lease_name(const Workload& workload) {
     return start.substr(0, start.find_last_not_of("-.") + 1) + suffix;
 }
 
-// Returns the Kubernetes Service that the idempotency keys belong to, or "". The name is written into the
-// output, so a canary that is copied from the output shares the keys.
+// Returns the name of the Kubernetes Service that the idempotency keys belong to, or "". inject writes this
+// name into its output. If the user copies that output to create a canary workload, the canary therefore
+// shares the keys of the original workload.
 std::string service_name(const Workload& workload, const InjectPlan& plan) {
     std::set<std::string> names;
     for (const Manifest* service : workload.services()) {
@@ -54,7 +55,8 @@ std::string service_name(const Workload& workload, const InjectPlan& plan) {
                     names.empty() ? "none" : fmt::to_string(fmt::join(names, " and ")), kServiceAnnotation)};
 }
 
-// Returns the key under which a Secret has the store's URL: `url`, or the only key that the input shows.
+// Returns the key under which the Secret `name` holds the store's URL. The key is `url`, unless the Secret is
+// in the input and has exactly one key with another name.
 std::string key_in_secret(const Workload& workload, const std::string& name) {
     const Manifest* const secret = workload.beside("Secret", name);
     if (secret == nullptr) return "url";
@@ -132,8 +134,8 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
     if (choice.empty() && options.keys_secret != "none") choice = options.keys_secret;
     plan.no_keys = choice == "none" || options.keys_secret == "none" || options.no_keys;
     if (choice == "none") {
-        // Keep the Secret for a user-supplied config file, which may still refer to the variable with the
-        // store's URL.
+        // With a user-supplied config file, keep the Secret. That file may still read the store's URL from
+        // the environment variable that the Secret provides.
         if (plan.custom_config || plan.keys_secret.empty()) return;
         workload.warn("its key store is removed, so a request that is sent twice will be executed twice");
         plan.keys_secret.clear();
@@ -217,8 +219,8 @@ std::string changes_for(const Workload& workload, const InjectOptions& options, 
     return *earlier;
 }
 
-// Applies the command-line options on top of those of an earlier injection. Returns whether a user-supplied
-// config file now needs different settings than before, or is a different file.
+// Applies the command-line options on top of the options of an earlier injection. Returns true if the new
+// options require different settings in a user-supplied config file, or if they select a different file.
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const InjectPlan earlier = plan;
     plan.image = options.image;
@@ -275,7 +277,8 @@ struct InboundPath {
     std::optional<config::HostPort> application{};
 };
 
-// Prefers a listener with a route to the service, and then one on `port`.
+// Chooses among the listeners that accept remote clients. A listener with a route to the service is
+// preferred. If that does not decide, a listener on `port` is preferred.
 InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
     InboundPath best;
     const std::vector<config::ReachableCluster> reachable = config::reachable_clusters(settings);
@@ -451,9 +454,10 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
     throw InjectRefusal{"with --config-file, the sidecar's config would be invalid: " + why};
 }
 
-// Refuses a config with on_unknown = "exactly-once" if the sidecar would keep a 0.x image, which rejects that
-// value at startup. The image of an earlier injection is kept unless --image is given. If the earlier config
-// already has the value, the image evidently accepts it, whatever its tag says.
+// Refuses a config with on_unknown = "exactly-once" if the sidecar would run a 0.x image, because such an
+// image rejects that value at startup. This can happen because the sidecar keeps the image of an earlier
+// injection unless --image is given. The check is skipped if the earlier config already has the value: the
+// image then evidently accepts the value, whatever its tag says.
 void refuse_old_image(const Workload& workload, const InjectPlan& plan) {
     const auto has_new_spelling = [](const std::string& file) {
         return file.find("\"exactly-once\"") != std::string::npos;
@@ -550,9 +554,10 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
     if (!earlier.empty()) return earlier;
 
     std::string name = port_name(plan.application_port(), plan.containers);
-    // If a Service targets the port by number, it must be switched to a name that both the running pods and
-    // the sidecars have. Otherwise the sidecar's port may be named "outrider", provided that a Service
-    // already targets that name, or that running pods have no port name to take over.
+    // If a Service targets the port by number, inject must switch that Service to a port name that both the
+    // running pods and the sidecars have. If no Service targets the number, the sidecar's port may simply be
+    // named "outrider" in two cases: a Service already targets that name, or pods are already running and
+    // their port has no name that the sidecar could take over.
     const bool needs_no_common_name = !targets_number && (targets_sidecar || (name.empty() && !is_new));
     if (name == kStatusPortName || needs_no_common_name) return "outrider";
     if (const std::uint16_t first = port_number(name, plan.containers);

@@ -33,8 +33,8 @@ void erase_named(Json& list, const char* name) {
                   [name](const Json& item) { return at(item, "name") == name; });
 }
 
-// Lists the port for requests first. Its name varies, so earlier_port() finds it by position in a later
-// injection.
+// Returns the sidecar's ports. The port for requests comes first. That port has no fixed name, so in a later
+// injection, earlier_port() finds it by its position.
 Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
     const Json& given = at(workload.earlier_sidecar(), "ports");
     Json ports = Json::array();
@@ -62,7 +62,8 @@ int pod_suffixes(const Workload& workload) {
     return owners + (at(job, "spec", "completionMode") == "Indexed" ? 1 : 0);
 }
 
-// Returns the template's container, merged with what the user may have changed in an earlier sidecar.
+// Returns the sidecar container from the embedded template. If the pod already has a sidecar from an earlier
+// injection, the result keeps the settings that the user is allowed to change there, such as the image.
 Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     const Json& shipped = named(at(shipped_pod(), "initContainers"), "outrider");
     Json sidecar = workload.earlier_sidecar();
@@ -155,7 +156,8 @@ void add_volumes(const InjectPlan& plan, Json& pod_template) {
     }
 }
 
-// The shipped PodMonitor uses this value as the `job` label of the sidecar's metrics.
+// Returns the value of the pod label kServiceLabel. The PodMonitor that ships with Outrider uses this value
+// as the `job` label of the sidecar's metrics.
 std::string service_label(const Workload& workload, const InjectPlan& plan) {
     constexpr std::size_t kLabelMax = 63;
     const std::string name =
@@ -194,8 +196,9 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
     pod_template["metadata"]["annotations"].erase(kFileAnnotation);
 }
 
-// Renames the container's port `name`, because that name moves to the sidecar. Probes and hooks look a name
-// up in their own container, so they get the port's number instead.
+// Renames the container's port `name`, because that name moves to the sidecar. Probes and hooks can refer
+// only to port names of their own container, so their references to `name` are replaced with the port's
+// number.
 void release_port_name(const std::string& name, Json& container) {
     const Json number = at(named(at(container, "ports"), name), "containerPort");
     if (number.is_null()) return;

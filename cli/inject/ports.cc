@@ -162,8 +162,9 @@ struct PortEvidence {
 // Guesses whether a port without a probe uses TLS, from its appProtocol, its names and its number.
 bool looks_like_tls(const PortEvidence& port) {
     if (!port.protocol.empty()) return says_tls(port.protocol);
-    // A port that is also called `http` is plain text, whatever its other names. A load balancer that
-    // terminates TLS sends both the Service's `http` and `https` ports to it.
+    // If any of the port's names is `http`, the port uses plain text, even if another name is `https`. Behind
+    // a load balancer that terminates TLS, a Service's `http` and `https` ports both target the same
+    // plain-text port.
     if (contains(port.names, "http")) return false;
     return contains(kUsualTlsPorts, port.number) || std::ranges::any_of(port.names, says_tls);
 }
@@ -201,8 +202,9 @@ std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json
 std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& containers) {
     std::vector<PortEvidence> all = evidence_of_ports(workload, containers);
 
-    // Requests come through the Kubernetes Services, so only their target ports are candidates. The exception
-    // is a Service that already leads to the sidecar, and so no longer shows the original port.
+    // Requests come through the Kubernetes Services, so only their target ports are candidates. This rule
+    // does not apply if a Service already targets the sidecar, because that Service no longer shows which
+    // port it originally targeted.
     const auto is_sidecars = [&](const Json* port) {
         return leads_to_sidecar(port) ||
                (target_of(*port).is_string() && target_of(*port) == at(earlier_port(workload), "name"));
@@ -352,8 +354,8 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
         return *address;
     }
     const std::vector<PortEvidence> candidates = candidate_ports(workload, plan.containers);
-    // Keep the port from the first injection, because that injection changed the Services and port names that
-    // the choice is based on.
+    // Prefer the port that the first injection chose. Choosing again could give a different result, because
+    // the choice depends on Services and port names that the first injection has changed.
     if (const auto earlier = earlier_upstream(workload, plan)) {
         const bool declared = contains(declared_ports(plan.containers), earlier->port, &DeclaredPort::number);
         const bool from_file = plan.custom_config && *earlier != on_loopback(earlier->port);

@@ -23,7 +23,8 @@ std::string quantity_text(const Json& quantity) {
     return quantity.is_string() ? text_of(quantity) : quantity.dump();
 }
 
-// `bound` is a key of a LimitRange's item, and `value` is what that key allows for `resource`.
+// Returns whether `amounts` satisfies one bound of a LimitRange. `bound` is "min", "max" or
+// "maxLimitRequestRatio", and `value` is that bound's value for `resource`.
 bool meets_bound(const ResourceAmounts& amounts, const std::string& resource, std::string_view bound,
                  double value) {
     const double request = amount_of(amounts, "requests." + resource);
@@ -83,8 +84,8 @@ bool quota_covers(const Json& quota, const Json& pod, const ResourceAmounts& amo
     return std::ranges::all_of(scopes, [&](const Json& scope) { return is_in_scope(scope, pod, amounts); });
 }
 
-// Translates a key of a quota's `hard` to a name in ResourceAmounts. Object counts use just the plural
-// resource name.
+// Translates a key in a quota's `spec.hard` to a name in ResourceAmounts. For example, "cpu" becomes
+// "requests.cpu", and "count/deployments.apps" becomes "deployments".
 std::string amount_name(const std::string& key) {
     constexpr std::string_view kCount = "count/";
     if (key.starts_with(kCount)) return key.substr(0, key.find('.')).substr(kCount.size());
@@ -113,7 +114,7 @@ double surge_of(const Json& controller, double replicas) {
     return std::ceil(replicas * percent / 100);
 }
 
-// What the objects of the input use of one quota, in three situations.
+// Describes how much of one quota the objects in the input use, both at rest and during a rolling update.
 struct QuotaUsage {
     ResourceAmounts at_rest;
     // The largest pod that a rolling update adds. Without enough quota for that pod, the update may never
@@ -176,8 +177,8 @@ std::string amount_text(const std::string& name, double amount) {
     return fmt::format("{:.0f}", amount / kOneUnit);
 }
 
-// Returns how much of `name` the injected objects need, if they exceed `room` although the original objects
-// fit. Otherwise returns "".
+// `room` is how much of the resource `name` the quota leaves for the input. If the objects fit into that room
+// before the injection but not after it, returns a description of what they need. Otherwise returns "".
 std::string unmet_need(const QuotaUsage& before, const QuotaUsage& after, const std::string& name,
                        double room) {
     if (before.unset.contains(name)) return "";
@@ -215,7 +216,8 @@ Result<void> check_quota(const std::vector<Manifest>& all, const Json& quota) {
         const QuotaUsage after = quota_usage(all, quota, scale, /*injected=*/true);
         for (const auto& [key, bound] : hard.items()) {
             // A quota that was read from a cluster reports its usage, which includes objects outside the
-            // input. Subtract their share to get the room for the input.
+            // input. Subtract what those other objects use from the quota's limit. The rest is available to
+            // the input.
             const std::string name = amount_name(key);
             const double used = thousandths(at(quota, "status", "used", key.c_str()));
             const double room = thousandths(bound) - std::max(0.0, used - amount_of(declared, name));

@@ -51,7 +51,8 @@ std::string annotated_quantity(const Workload& workload, const char* resource, c
     std::string value = workload.annotation(key.c_str());
     if (value.empty()) return value;
 
-    // The minimum catches a Docker-style 128m for megabytes, which means 0.128 bytes in Kubernetes.
+    // The minimum catches a value such as 128m, which means 128 megabytes in Docker but 0.128 bytes in
+    // Kubernetes.
     const char* const least = std::string_view(resource) == "memory" ? "16Mi" : "1m";
     if (!is_quantity(value) || thousandths(value) < thousandths(least))
         throw InjectRefusal{"the pod annotation " + key + " must be a quantity of at least " + least};
@@ -82,7 +83,8 @@ void apply_resource_annotations(const Workload& workload, const char* resource, 
 }
 
 Json default_resources(const Workload& workload, Json resources) {
-    // If the pod has pod-level `resources`, let the sidecar share them. Its own requests might exceed them.
+    // If the pod has pod-level `resources`, let the sidecar share them. Separate requests for the sidecar
+    // might exceed the pod-level amounts.
     if (!at(workload.pod(), "resources").empty()) return Json::object();
 
     if (is_guaranteed(workload)) {

@@ -68,8 +68,8 @@ const Value& table_named(const Value& array, const std::string& name) {
     return missing;
 }
 
-// Compares addresses, because a second cluster may also point to the service, for example to set other
-// timeouts.
+// Returns whether the route forwards to the service. Checking for the cluster `app` is not enough, because
+// the user may define a second cluster with the service's address, for example to set other timeouts.
 bool leads_to_application(const Value& file, const Value& route, const config::HostPort& application) {
     Words clusters{get(route, "cluster").string};
     for (const Value& weighted : get(route, "clusters").elements)
@@ -103,10 +103,12 @@ bool takes_keyed_methods(const Value& route, const Value& keys) {
     return methods.empty() || std::ranges::find_first_of(methods, keyed) != methods.end();
 }
 
-// Returns the idempotency settings that `route` inherits. `app` is the route `app` with the user's changes,
-// and `written_app` is that route as inject generated it. A route inherits the changes only if `app` covers
-// all of its paths, because handlers on other paths might not write the marks that `exactly-once` needs. A
-// changed namespace is always inherited.
+// Returns the idempotency settings that `route` inherits from the route named "app". `written_app` is the
+// route "app" as inject generated it, and `app` is the same route with the user's changes.
+//
+// `route` inherits the user's changes only if `app` matches every path that `route` matches. The changes may
+// turn on `exactly-once`, and the handlers of other paths might not write the marks that it needs. A changed
+// namespace is always inherited.
 Value keys_to_inherit(const Value& route, const Value& app, const Value& written_app) {
     const Value& changed = get(app, kKeys);
     if (has(changed, "store") && covers_paths(app, route)) return changed;
@@ -141,8 +143,8 @@ void inherit_keys(Value& route, const Value& keys, const Value& app) {
     }
 
     // on_unknown = "reexecute" and upstream_deduplicates together declare that the service has a unique index
-    // on the key. Inherit the latter only if the route reads its key from the same place as `app`, because
-    // the index may not cover other keys.
+    // on the idempotency key. That index may not cover keys from other sources, such as another header. So
+    // inherit upstream_deduplicates only if the route reads its key from the same source as `app`.
     if (inherits_reexecute && !has_own_source && has(app, kDeduplicates))
         set_default(route, kDeduplicates, get(app, kDeduplicates));
 }

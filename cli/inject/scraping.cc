@@ -84,8 +84,9 @@ std::vector<ScrapeTarget> scrape_targets(const Workload& workload) {
     return targets;
 }
 
-// Returns true if a `match.path` with this value matches only that one path. Routes for scrapes have no
-// leader guard, so a pattern or a spelling of `/` would let a follower serve the service's regular pages.
+// Returns true if `path` is safe to use as the `match.path` of a route for scrapes. Such a route has no
+// leader guard, so it must match only the one metrics path. A pattern, or a path that is equivalent to `/`,
+// would let a follower serve the service's regular pages.
 bool is_exact_path(const std::string& path) {
     const auto is_plain = [](char c) {
         return ascii_letter(c) || ascii_digit(c) || contains(std::string_view("/-_.~"), c);

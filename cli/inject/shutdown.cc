@@ -89,7 +89,8 @@ void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
         }
     }
 
-    // With --exec, the program's stop timeout starts only after the requests have had drain.timeout.
+    // With --exec, the requests in flight first get up to drain.timeout to finish, and only then does the
+    // program's stop timeout start. The grace period must therefore cover the sum of both timeouts.
     const std::int64_t given = grace_seconds_of(pod);
     const std::int64_t needed =
         whole_seconds(drain.delay + drain.timeout + plan.stop_timeout + kShutdownMargin);

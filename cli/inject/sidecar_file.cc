@@ -23,8 +23,9 @@
 namespace outrider::cli {
 namespace {
 
-// Returns drain.timeout for a pod that may lead. In a handover, the requests in flight get the pod's original
-// grace period. With --exec, fit_shutdown() adds the program's stop timeout to the grace period.
+// Returns drain.timeout for a pod that may become the leader. During a handover, the requests in flight get
+// as much time to finish as the pod's original grace period allowed. With --exec, no time needs to be
+// reserved here for stopping the program, because fit_shutdown() adds the stop timeout to the grace period.
 Duration handover_timeout(const Workload& workload, const InjectPlan& plan) {
     using namespace std::chrono_literals;
     constexpr Duration kGraceMin = 20s;
@@ -155,13 +156,15 @@ std::string scrape_routes(const InjectPlan& plan) {
     return text;
 }
 
-// Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests. The sidecar's own
-// variables must survive that, so their dollar sign is written as the TOML escape \u0024.
+// Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests. Those tools must
+// not replace the sidecar's own variables, so the dollar sign of these variables is written as the TOML
+// escape \u0024.
 //
-// A ${NAME} that was copied from the user's probe is different: it must be replaced whenever the one in the
-// probe is, and the sidecar must never expand it. It arrives here as $${NAME}, and becomes
-// \u0024{OUTRIDER_UNSET:-${NAME}}. That variable is never set, so the sidecar uses the default as plain text,
-// whether or not envsubst has replaced it.
+// A ${NAME} that was copied from the user's probe needs the opposite treatment. If envsubst replaces the
+// variable in the probe, it must also replace the copy, and the sidecar must never expand the copy. In
+// `text`, such a copy is written as $${NAME}. This function turns it into \u0024{OUTRIDER_UNSET:-${NAME}}.
+// OUTRIDER_UNSET is never set, so the sidecar uses the default after ":-" as plain text. That default is
+// either the value that envsubst has inserted, or the literal text ${NAME}.
 std::string protect_variables(std::string_view text) {
     std::string out;
     while (!text.empty()) {

@@ -76,9 +76,9 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// Warns about routes that lack the `scope` or exactly-once setting of the route `app`. An `idempotency` table
-// that names its own store deliberately inherits nothing, because an inherited scope or namespace would hide
-// the keys that the route has already stored.
+// Warns about routes that lack the `scope` or exactly-once setting of the route `app`. This happens when a
+// route's `idempotency` table names its own store. Such a table deliberately inherits nothing: with an
+// inherited scope or namespace, the route would no longer find the keys that it has already stored.
 void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& plan) {
     const std::vector<config::RouteSettings>& routes = plan.settings->routes;
     const auto app = std::ranges::find(routes, "app", &config::RouteSettings::name);
@@ -147,9 +147,9 @@ void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// Says how long an API server outage the leader survives. That is much less than the lease: a third of the
-// lease may already have passed when the outage begins, and with --exec, the wrapper stops its program before
-// the lease ends.
+// Tells the user the longest API server outage that the leader survives. That time is much shorter than the
+// lease, for two reasons. A third of the lease may already have passed when the outage begins. And with
+// --exec, the wrapper stops its program before the lease ends.
 void warn_about_lease(const Workload& workload, const InjectPlan& plan) {
     const bool known = plan.settings && !plan.settings->leadership.empty();
     const Duration lease = known ? plan.settings->leadership.front().lease : config::kKubernetesLease;

@@ -35,14 +35,15 @@ std::string wrapper_option(const Json& container, const char* name) {
     return option == end_of_wrapper(command) ? "" : text_of(*std::next(option));
 }
 
-// Returns the earlier wrapper's value of `option`, or else `wanted` seconds within the bounds.
+// Returns the value of `option` in the wrapper command of an earlier injection. If there is no such value,
+// returns `wanted` seconds, but at least `least` seconds. Either result is capped at kWrapperSecondsMax.
 Duration wrapper_timeout(const Json& container, const char* option, std::int64_t wanted, std::int64_t least) {
     const Result<Duration> earlier = parse_duration(wrapper_option(container, option));
     if (earlier) return std::min<Duration>(*earlier, seconds(kWrapperSecondsMax));
     return seconds(std::clamp(wanted, least, kWrapperSecondsMax));
 }
 
-// Returns how long the probe lets a program start before it has failed.
+// Returns how many seconds a program may take to start before the probe counts as failed.
 std::int64_t seconds_allowed_by(const Json& probe) {
     if (!probe.is_object()) return 0;
     return number_of(at(probe, "initialDelaySeconds")) +
@@ -88,7 +89,8 @@ void remove_field(const Workload& workload, Json& map, const char* key) {
     }
 }
 
-// Returns the probes with numbers for ports, because a port's name may move to the sidecar.
+// Returns the container's probes with each port name replaced by the port's number, because a port's name may
+// move to the sidecar.
 Json probes_with_numbers(const InjectPlan& plan) {
     Json probes = Json::object();
     for (const char* key : kProbeKeys) {
@@ -125,8 +127,8 @@ Json containers_with_probes(const Workload& workload) {
     const auto saved = read_yaml(workload.annotation(kProbesAnnotation));
     if (!saved) throw InjectRefusal{fmt::format("{}: {}", kProbesAnnotation, saved.error())};
 
-    // A user who changes the command may overwrite the wrapper. The volume mount then still identifies the
-    // container.
+    // Find the container that an earlier injection wrapped. The user may since have replaced its command, and
+    // so removed the wrapper. In that case, the mount of the wrapper's volume still identifies the container.
     const auto wrapped = std::find_if(containers.begin(), containers.end(), [](const Json& container) {
         return is_wrapped(container) || !named(at(container, "volumeMounts"), kWrapperVolume).is_null();
     });

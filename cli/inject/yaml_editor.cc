@@ -12,11 +12,13 @@ namespace {
 // Editing can take several passes. A change inside an anchored node also changes every alias of that anchor,
 // so the next pass replaces those aliases with the values that they should have.
 constexpr int kPassesMax = 4;
-// Bounds the search for an item that has moved. An item that has moved farther is changed in place.
+// Limits how far ahead to search for a list item that has changed its position. If the item has moved
+// farther, the item at its old position is edited in place instead.
 constexpr std::size_t kLookAheadMax = 16;
 constexpr std::size_t kNone = std::string::npos;
 
-// Says what becomes of one child of a collection. A collection's steps are in the order of the new text.
+// Describes what happens to one child of a map or a list. The steps for one map or list are ordered as the
+// children will appear in the new text.
 struct EditStep {
     std::size_t child = kNone;     // kNone: inserted
     const Json* before = nullptr;  // null: text stays

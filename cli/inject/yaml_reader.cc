@@ -14,7 +14,7 @@ namespace outrider::cli {
 namespace {
 
 constexpr std::size_t kDepthMax = 100;
-constexpr std::size_t kKeysMax = 5000;  // a look-up is linear
+constexpr std::size_t kKeysMax = 5000;  // key lookups take linear time
 // Bounds the memory of all values. A few nested aliases can otherwise expand to gigabytes.
 constexpr std::size_t kExpandedBytesMax = std::size_t{64} << 20;
 constexpr std::size_t kNodeBytes = 64;
@@ -61,7 +61,7 @@ class YamlReader {
     }
 
   private:
-    // Returns the byte offset of a mark. libyaml counts characters instead.
+    // Converts libyaml's position, which counts characters, to a byte offset.
     std::size_t offset(const yaml_mark_t& mark) const {
         return mark.index < offsets_.size() ? offsets_[mark.index] : text_.size();
     }
@@ -79,7 +79,8 @@ class YamlReader {
                           parser_.problem != nullptr ? parser_.problem : "out of memory"};
     }
 
-    // Counts one node with a text of `bytes` against the bounds.
+    // Accounts for one node whose text has `bytes` bytes. Fails if the limit on nesting or memory is
+    // exceeded.
     void charge(std::size_t bytes, std::size_t depth) {
         if (depth > kDepthMax) fail("values are nested more than 100 levels deep");
         bytes_ += kNodeBytes + bytes;
@@ -181,8 +182,8 @@ class YamlReader {
             into.emplace(entry.key(), Json(*entry));
     }
 
-    // The event that ends a block is positioned at the next token, after any comments, so use the end of the
-    // last child instead.
+    // Records where a map or a list ends. In block style, libyaml places the end event at the next token,
+    // which comes after any comments. So use the end of the last child instead.
     void close(YamlNode& collection) const {
         const bool own_end = collection.flow || collection.children.empty();
         collection.end = own_end ? offset(event_.end_mark) : collection.children.back().end;

@@ -22,8 +22,8 @@ bool needs_no_quotes(const std::string& text, std::string_view marks = "/.-_") {
            std::all_of(text.begin(), text.end(), is_safe) && plain_scalar(text).is_string();
 }
 
-// Quotes a string as JSON does, and normally escapes all non-ASCII characters. YAML forbids some of them in
-// raw form, and treats others as line breaks.
+// Writes a scalar. A string that needs quotes is quoted as in JSON, normally with all non-ASCII characters
+// escaped. YAML forbids some unescaped non-ASCII characters, and treats others as line breaks.
 std::string scalar_yaml(const Json& value) {
     if (value.is_string() && needs_no_quotes(text_of(value))) return text_of(value);
     const std::string text = text_of(value);
@@ -34,7 +34,8 @@ std::string scalar_yaml(const Json& value) {
     return value.dump(-1, ' ', /*ensure_ascii=*/!beyond_16_bits, Json::error_handler_t::replace);
 }
 
-// Returns whether the text reads back unchanged from the lines after a plain `|`.
+// Returns whether the text can be written as a literal block (`|`, without further indicators) and read back
+// unchanged.
 bool fits_literal_style(const std::string& text) {
     const auto is_safe = [](char c) { return c == '\n' || (c >= ' ' && c <= '~'); };
     return text.ends_with('\n') && !text.ends_with("\n\n") && text[0] != ' ' && text[0] != '\n' &&

@@ -110,8 +110,9 @@ Terminal::~Terminal() {
 }
 
 bool Terminal::take() {
-    // Each flag is set before its change is made, so a signal in between causes an unnecessary restore rather
-    // than a missed one.
+    // Set each flag before changing the terminal. If a signal arrives between the two steps, the handler
+    // restores a terminal that has not changed yet. In the opposite order, the handler would fail to restore
+    // it.
     if (g_input_is_raw == 0 && !in_background() && ::tcgetattr(STDIN_FILENO, &g_settings_before) == 0) {
         termios keys = g_settings_before;
         keys.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);

@@ -178,7 +178,8 @@ void add_alerts(Screen& out, const Overview& overview) {
     }
 }
 
-// Stretches or squeezes the last `count` points to `columns` characters. Each shows the mean of its points.
+// Draws the last `count` points as a bar chart that is `columns` characters wide. If a character covers
+// several points, it shows their mean.
 std::string sparkline(const Overview& points, std::size_t count, std::size_t columns) {
     std::vector<double> means(columns);
     for (std::size_t i = 0; i < columns; ++i) {

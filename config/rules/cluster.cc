@@ -45,10 +45,12 @@ void check_balance(TableReader& table, const ClusterSettings& settings) {
     }
 }
 
-// Gives a slow endpoint as much time as possible, without much delay in detecting a frozen one. Checks
-// overlap, and when one times out, the later ones fail with it (proxy/health/health_checker.h). With this
-// timeout, unless the 5 s cap applies, the first check times out 500 ms after check number `unhealthy_after`
-// has begun.
+// Returns a timeout that gives a slow endpoint as much time as possible, but still detects a frozen endpoint
+// quickly. The timeout can be longer than the interval, because checks may overlap. When a check times out,
+// the checks that began after it fail too (proxy/health/health_checker.h).
+//
+// For example, with an interval of 1 s and unhealthy_after = 3, checks begin at 0, 1 and 2 s. The timeout is
+// 2.5 s, so if the endpoint is frozen, all three checks fail at 2.5 s.
 Duration default_check_timeout(const HealthSettings& settings) {
     return std::min<Duration>(500ms + (settings.unhealthy_after - 1) * settings.interval, 5s);
 }

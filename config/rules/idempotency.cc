@@ -167,8 +167,8 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     if (!table.has("wait_timeout")) settings.wait_timeout = 5min;
 }
 
-// Returns true for statuses that servers and their libraries send while a handler is still running or after
-// it has failed, when the request may already have taken effect.
+// Returns true if a response with this status may come after the request has taken effect. Servers and their
+// libraries send these statuses while a handler is still running, or after the handler has failed.
 bool may_follow_an_effect(const std::string& status) {
     constexpr std::string_view kRisky[] = {"4xx",
                                            "408",

@@ -100,7 +100,8 @@ Json to_json(const Posted& posted) {
     return out;
 }
 
-// Holds the outcome of one requested transfer: `posted` with status 201, and otherwise `error`.
+// Holds the outcome of one requested transfer. If the status is 201, `posted` is set. Otherwise, `error` is
+// set.
 struct TransferResult {
     int status = 201;
     std::string error;

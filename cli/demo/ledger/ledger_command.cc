@@ -4,10 +4,11 @@
 //     for each request unless --quiet.
 //   * --journal FILE: each executed transfer is appended as "REFERENCE ID FROM TO AMOUNT" before its response
 //     is sent; a missing REFERENCE is "-". The file survives a kill -9 of this process, but not a machine
-//     crash: nothing is synced. Only --shared reads it. Its lines show how often a transfer took effect.
-//   * --shared: several ledgers keep one journal. Each applies what the others appended, and lines end with
-//     the fencing token of their request. A write whose token is below the highest in the journal is refused:
-//     its sender no longer leads.
+//     crash: nothing is synced. The file shows how often a transfer took effect. The ledger itself reads the
+//     file only with --shared.
+//   * --shared: several ledgers share one journal, and each ledger applies what the others have appended.
+//     Each line then ends with the fencing token of its request. A write is refused if the journal already
+//     contains a higher token, because the write's sender is then no longer the leader.
 //   * SIGTERM, SIGINT: the ledger stops accepting, drains, and exits with 0. A second signal, or
 //     --drain-timeout, ends it at once.
 //   * Exit codes: 0 clean, 1 cannot start (reason on stderr), 2 usage.
@@ -56,8 +57,8 @@ class Journal {
         return file_ >= 0 && lines_.is_open();
     }
 
-    // Locks the journal, and applies what other ledgers have appended. Returns the lock, or null if `token`
-    // is 0 or the journal has a higher one.
+    // Locks the journal, and applies what other ledgers have appended. Returns the lock. Returns null instead
+    // if the fencing token `token` is 0, or if the journal contains a higher token.
     std::shared_ptr<void> lock(std::uint64_t token, Ledger& ledger) {
         while (::flock(file_, LOCK_EX) != 0 && errno == EINTR) {
         }
@@ -93,7 +94,7 @@ class Journal {
     }
 
   private:
-    int file_ = -1;  // until the process ends
+    int file_ = -1;  // never closed
     std::ifstream lines_;
     std::uint64_t highest_token_ = 0;  // 0 without --shared
     std::uint64_t applied_token_ = 0;

@@ -14,7 +14,8 @@ namespace {
 using Json = nlohmann::ordered_json;
 
 constexpr std::size_t kStreamPiece = 64 * 1024;
-// Bounds one stream's output in a loop iteration, and so also what is buffered for a slow client.
+// Limits how much one stream writes in one iteration of the event loop. This also limits how much is buffered
+// for a slow client.
 constexpr std::size_t kStreamBytesPerTurnMax = 512 * 1024;
 constexpr std::uint64_t kStreamMax = std::uint64_t{1} << 40;
 constexpr std::size_t kBodyCapacityMax = 4096;  // a pooled exchange's largest buffer
@@ -235,8 +236,8 @@ void LedgerExchange::start_stream() {
 }
 
 void LedgerExchange::stream() {
-    // Limit the bytes per turn of the loop. blocked() alone would not end this loop in time, because it
-    // becomes true only after the output has been passed to the kernel.
+    // Limit the bytes per iteration of the event loop. Checking blocked() is not enough to end the while loop
+    // in time, because blocked() becomes true only after the output has been passed to the kernel.
     std::size_t budget = kStreamBytesPerTurnMax;
     while (stream_left_ != 0 && budget != 0 && !client_->blocked()) {
         const std::size_t size =
