@@ -25,7 +25,7 @@ def version_of(program):
     done = subprocess.run([program, ARGUMENT.get(name, "--version")], capture_output=True, text=True,
                           env=os.environ | NO_TELEMETRY, timeout=120)
     # llama.cpp prints its build number and its commit, and then its compiler's version.
-    found = re.search(r"\d+(\.\d+)+|\d+ \([0-9a-f]{7,}\)", done.stdout + done.stderr)
+    found = re.search(r"\d+(\.\d+)+(-rc\.\d+)?|\d+ \([0-9a-f]{7,}\)", done.stdout + done.stderr)
     return f"{name} {found[0] if found else packaged_version(name) or '(unknown version)'}"
 
 

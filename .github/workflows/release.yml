@@ -1,4 +1,4 @@
-# For a tag such as v0.9.0, this file runs the tests, calls scripts/package, and attaches its files to a draft release.
+# For a tag such as v1.0.0, this file runs the tests, calls scripts/package, and attaches its files to a draft release.
 # When a maintainer publishes the draft, it pushes the image for amd64 and arm64, and the chart.
 name: release
 
@@ -42,8 +42,9 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
+          case $GITHUB_REF_NAME in *-*) prerelease=true ;; *) prerelease=false ;; esac
           gh release create "$GITHUB_REF_NAME" build/package/* --repo "$GITHUB_REPOSITORY" --verify-tag --draft \
-            --title "outrider ${GITHUB_REF_NAME#v}" \
+            --prerelease="$prerelease" --title "outrider ${GITHUB_REF_NAME#v}" \
             --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
 
   push:

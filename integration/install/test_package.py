@@ -143,7 +143,7 @@ def test_publishing_pushes_one_image_for_both_processors_and_a_chart_that_names_
         assert [image["platform"]["architecture"] for image in images] == ["amd64", "arm64"]
 
         manifest = output_of("helm", "template", f"oci://{address}/team/charts/outrider-control",
-                             "--plain-http", env=environment)
+                             "--version", version, "--plain-http", env=environment)
         assert f"{address}/team/outrider:{version}" in manifest
 
 
@@ -151,6 +151,14 @@ def test_the_image_loads_and_runs(version):
     name = output_of("podman", "load", "-i", only(f"*-image-{NATIVE}.tar")).split()[-1]
     assert name.endswith("/outrider:" + version)
     assert output_of("podman", "run", "--rm", "--network", "none", name, "--version").strip() == version
+
+
+@each_architecture
+def test_the_package_of_a_prerelease_sorts_before_the_release(architecture, version):
+    packaged = output_of("dpkg-deb", "--field", only(f"*_{architecture}.deb"), "Version").strip()
+    assert packaged == version.replace("-", "~")
+    release, _, suffix = version.partition("-")
+    output_of("dpkg", "--compare-versions", packaged, "lt" if suffix else "eq", release)
 
 
 @each_architecture

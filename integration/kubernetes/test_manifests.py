@@ -237,7 +237,7 @@ def test_every_configuration_is_valid_and_listens_on_both_families(api_server, t
 def test_no_manifest_has_a_secret_or_an_image_of_another_version():
     text = "".join(path.read_text() for path in MANIFESTS.rglob("*.*"))
     assert not re.search(r'kind: Secret|^ *(secret|password) *=(?! "(\$|\\u0024)\{\w+\}"$)', text, re.M)
-    versions = re.findall(r"(?:image: outrider:|newTag: )([\w.]+)", text)
+    versions = re.findall(r"(?:image: outrider:|newTag: )([\w.-]+)", text)
     assert set(versions) == {outrider("--version").strip()}
 
 

@@ -11,7 +11,7 @@ spec:
     spec:
       initContainers:
         - name: outrider
-          image: outrider:0.9.0
+          image: outrider:1.0.0-rc.1
           restartPolicy: Always       # native sidecar: starts before your service and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:

@@ -12,7 +12,7 @@ from harness.sidecar import wait_until
 
 PAGE = (REPOSITORY / "docs/guides/kubernetes.md").read_text()
 DEPLOYMENT = REPOSITORY / "integration/kubernetes/deployment.yaml"
-IMAGE = "registry.example/outrider:0.9.0"
+IMAGE = "registry.example/outrider:1.0.0-rc.1"
 NOT_RUN = {
     f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)

@@ -10,7 +10,7 @@ from harness.clock import DEADLINE
 from harness.idempotency.keyed import keyed_body, post
 from harness.monitoring.browser import MISSING, Browser
 from harness.monitoring.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
-from harness.sidecar import Sidecar, app, cluster, route, wait_until
+from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.traffic.resilience import closes, echo
 
 pytestmark = [
@@ -169,7 +169,8 @@ def test_admin_ui_shows_leaders_members_the_version_and_certificates(browser):
     with equipped_sidecar() as sidecar:
         browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
         wait_until(lambda: "Certificates" in browser.text(), 10, "the whole page")
-        assert "serves version 1" in browser.text("header") and "outrider 0." in browser.text("header")
+        assert "serves version 1" in browser.text("header")
+        assert "outrider " + run("--version").stdout.strip() in browser.text("header")
         assert "ledger-0 (this sidecar)\nfor" in browser.text("#leader")
         assert "leads 4" in browser.text("#leader")
         assert f"127.0.0.1:{sidecar.port}" in browser.text("#members")
