@@ -132,7 +132,7 @@ def scenario():
             sidecar.log_keys["access"] = str(sidecar.access_log)
             sidecar.start()
         prometheus = stack.enter_context(Prometheus({"ledger": [one.admin_port for one in sidecars],
-                                                     "quorum": service.control_plane.ports}))
+                                                     "control": service.control_plane.ports}))
         with traffic(service, sidecars[0]):
             deadline = clock.now() + DEADLINE
             while clock.now() < deadline and without_data(prometheus):
@@ -169,7 +169,7 @@ def test_the_variables_list_the_targets_and_select_them(scenario):
         selector, label = re.fullmatch(r"label_values\((.*), (\w+)\)", expand(variable["query"])).groups()
         choices[name] = prometheus.ask(f"label/{label}/values", **{"match[]": selector})
     assert choices == {"namespace": ["prod"], "job": ["ledger"], "instance": sorted(addresses),
-                       "quorum": ["quorum"]}
+                       "control_plane": ["control"]}
     assert len(prometheus.shown("Memory")) == 2
     assert len(prometheus.shown("Memory", instance=addresses[0])) == 1
     for title, panel in PANELS.items():
