@@ -51,8 +51,8 @@ endfunction()
 function(outrider_subfolders)
   file(GLOB lists CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*/CMakeLists.txt)
   foreach(list ${lists})
-    get_filename_component(folder ${list} DIRECTORY)
-    add_subdirectory(${folder})
+    get_filename_component(directory ${list} DIRECTORY)
+    add_subdirectory(${directory})
   endforeach()
 endfunction()
 
@@ -62,8 +62,8 @@ function(outrider_sources variable pattern)
   file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} ${pattern} */${pattern})
   file(GLOB lists RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} */CMakeLists.txt)
   foreach(list IN LISTS lists)
-    get_filename_component(folder ${list} DIRECTORY)
-    list(FILTER sources EXCLUDE REGEX "^${folder}/")
+    get_filename_component(directory ${list} DIRECTORY)
+    list(FILTER sources EXCLUDE REGEX "^${directory}/")
   endforeach()
   set(${variable} ${sources} PARENT_SCOPE)
 endfunction()
@@ -112,17 +112,17 @@ endfunction()
 # outrider_schemas(NAME): a static library of protoc's output for every .proto directly in this directory. The
 # generated sources must not raise warnings, so they get their own target, whose headers are system headers.
 function(outrider_schemas name)
-  file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
+  file(RELATIVE_PATH directory ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   file(GLOB schemas CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.proto)
   set(generated ${CMAKE_BINARY_DIR}/generated)
   set(sources)
   foreach(schema IN LISTS schemas)
     get_filename_component(file ${schema} NAME_WE)
-    set(base ${generated}/${folder}/${file}.pb)
+    set(base ${generated}/${directory}/${file}.pb)
     add_custom_command(
       OUTPUT ${base}.cc ${base}.h
       COMMAND ${CMAKE_COMMAND} -E make_directory ${generated}
-      COMMAND protobuf::protoc --proto_path=${CMAKE_SOURCE_DIR} --cpp_out=${generated} ${folder}/${file}.proto
+      COMMAND protobuf::protoc --proto_path=${CMAKE_SOURCE_DIR} --cpp_out=${generated} ${directory}/${file}.proto
       WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
       DEPENDS ${schemas})
     list(APPEND sources ${base}.cc ${base}.h)

@@ -30,27 +30,27 @@ function(fetch_llhttp variable)
   set(${variable} ${CMAKE_BINARY_DIR}/llhttp-release-v${llhttp_version} PARENT_SCOPE)
 endfunction()
 
-# compile_llhttp(FOLDER): defines PkgConfig::LLHTTP as a static library, and sets LLHTTP_LICENSE.
-function(compile_llhttp folder)
+# compile_llhttp(DIRECTORY): defines PkgConfig::LLHTTP as a static library, and sets LLHTTP_LICENSE.
+function(compile_llhttp directory)
   set(version)
-  if(EXISTS ${folder}/include/llhttp.h)
-    file(STRINGS ${folder}/include/llhttp.h lines REGEX "^#define LLHTTP_VERSION_(MAJOR|MINOR) ")
+  if(EXISTS ${directory}/include/llhttp.h)
+    file(STRINGS ${directory}/include/llhttp.h lines REGEX "^#define LLHTTP_VERSION_(MAJOR|MINOR) ")
     string(REGEX MATCHALL "[0-9]+" numbers "${lines}")
     list(JOIN numbers . version)
   endif()
   if(NOT "${version}" VERSION_GREATER_EQUAL 9.2)
-    message(FATAL_ERROR "${folder} has no include/llhttp.h of version 9.2 or newer. "
-                        "Unpack ${llhttp_url}, and name its folder in OUTRIDER_LLHTTP_SOURCE.")
+    message(FATAL_ERROR "${directory} has no include/llhttp.h of version 9.2 or newer. "
+                        "Unpack ${llhttp_url}, and name its directory in OUTRIDER_LLHTTP_SOURCE.")
   endif()
 
-  add_library(llhttp STATIC ${folder}/src/api.c ${folder}/src/http.c ${folder}/src/llhttp.c)
+  add_library(llhttp STATIC ${directory}/src/api.c ${directory}/src/http.c ${directory}/src/llhttp.c)
   add_library(PkgConfig::LLHTTP ALIAS llhttp)
-  target_include_directories(llhttp SYSTEM PUBLIC ${folder}/include)
+  target_include_directories(llhttp SYSTEM PUBLIC ${directory}/include)
   # Compile llhttp with Outrider's hardening and sanitizer flags, but without its warning flags.
   get_directory_property(options COMPILE_OPTIONS)
   list(FILTER options EXCLUDE REGEX "^-W")
   set_target_properties(llhttp PROPERTIES COMPILE_OPTIONS "${options}" UNITY_BUILD OFF)
-  file(GLOB licenses ${folder}/LICENSE*)
+  file(GLOB licenses ${directory}/LICENSE*)
   list(POP_FRONT licenses license)
   set(LLHTTP_LICENSE ${license} PARENT_SCOPE)
 endfunction()

@@ -58,7 +58,7 @@ def ask(port, method, path, fields=None):
 
 
 class Sidecar:
-    """A sidecar that stores its keys in `folder`. It is stopped with SIGKILL."""
+    """A sidecar that stores its keys in `directory`. It is stopped with SIGKILL."""
 
     def __init__(self, program, directory, backend):
         taken = set()

@@ -63,7 +63,7 @@ def configuration(name, replacements):
     """Returns the first TOML block of a guide. Each text to replace must occur in it."""
     text = re.search(r"^```toml\n(.*?)^```", (DOCS / "guides" / f"{name}.md").read_text(), re.S | re.M)[1]
     for old, new in replacements.items():
-        assert old in text, f"the recipe {name} has no {old}"
+        assert old in text, f"the guide {name} has no {old}"
         text = text.replace(old, new)
     return text
 

@@ -44,7 +44,7 @@ def make_server(name):
     else:
         server = Server(name)
     if name == "netty":
-        replace_in_files(server.directory, name, "// The test puts the recipe's line here.", ECHO)
+        replace_in_files(server.directory, name, "// The test puts the guide's line here.", ECHO)
     if name == "nginx":
         replace_in_files(server.directory, name, "events {}",
                          "load_module /usr/lib/nginx/modules/ngx_http_echo_module.so; events {}")
@@ -66,7 +66,7 @@ def read_items(sidecar, seed):
 
 # The sidecar turns pipelining off if it is slower, which could hide a bug. With a single connection, the
 # sidecar cannot do that.
-@pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["recipe", "one connection"])
+@pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["guide", "one connection"])
 @pytest.mark.parametrize("name", [*COMMANDS, "go", *FAULTY])
 def test_each_client_gets_its_own_response(name, more, rng):
     with make_server(name) as server:

@@ -93,7 +93,7 @@ def test_foreign_names_pages_and_proxies_are_refused(node, path):
 
 
 def test_a_request_through_a_local_sidecar_is_refused(node):
-    with Sidecar(route(cluster="quorum") + cluster("quorum", node.port)) as sidecar:
+    with Sidecar(route(cluster="control") + cluster("control", node.port)) as sidecar:
         assert sidecar.get("/live", host="localhost").status == 200
         assert sidecar.get("/", host="localhost").status == 403
 

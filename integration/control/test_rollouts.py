@@ -126,7 +126,7 @@ def test_all_sidecars_go_on_without_the_control_plane(service):
     assert "This sidecar cannot reach the control plane" in canary.page("/overview")[1]
     service.control_plane.restart(0)
     service.registered()
-    assert canary.word() == "one", "the quorum still has `next`, and the canary stays back"
+    assert canary.word() == "one", "the control plane still has `next`, and the canary stays back"
     canary.end()
     canary.control = ""
     assert canary.start().word() == "own"
@@ -151,7 +151,7 @@ def test_a_caller_that_restarts_without_the_control_plane_is_ready_only_with_sav
     caller.end()
     caller.cut()
     caller.start()
-    wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "readiness without the quorum",
+    wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "readiness without the control plane",
                POLL_INTERVAL)
     assert endpoints(caller) == service.size
     assert "registry:ledger is not responding" in caller.page("/overview")[1]
@@ -305,7 +305,7 @@ def test_versions_come_and_go_without_a_lost_request(service):
     first.wait_for_log("are not used")
     assert first.word() == "one"
     service.ctl("undo", "--to", 0).ends(0)
-    wait_until(lambda: first.word() == "edited", DEADLINE, "the own file", POLL_INTERVAL)
+    wait_until(lambda: first.word() == "edited", DEADLINE, "the local config file", POLL_INTERVAL)
 
 
 @pytest.mark.slow

@@ -189,7 +189,7 @@ def attack(service, key):
     """Attackers who have the gossip key offer three commits: an old one, one for another prefix, and one
     signed with another key."""
     before = service.words()
-    untrusted = SigningKey(service.directory / "stranger")
+    untrusted = SigningKey(service.directory / "attacker")
     for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99),
                                    (untrusted, "outrider/", 99)):
         with Service(KINDS["outrider"](1), network=service.network) as other:
@@ -227,7 +227,8 @@ def measure_thirty():
             service.all_say(word)
             times.append(round(clock.now() - began, 2))
             command.ends(0, "30 sidecars serve")
-        print(f"30 sidecars, one reaches the quorum, 5% loss: all serve {times} s after `apply` starts")
+        print(f"30 sidecars, one reaches the control plane, 5% loss: "
+              f"all serve {times} s after `apply` starts")
         attack(service, key)
         subprocess.run([*network.ports[30].prefix(), "ip", "rule", "add", "ipproto", "udp", "blackhole"],
                        check=True)

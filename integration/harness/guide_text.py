@@ -26,5 +26,5 @@ class Section:
 
     def says(self, words):
         """Asserts that the section has these words. Tests use it for a step without a command."""
-        assert words in self.text, f"the recipe no longer says: {words}"
+        assert words in self.text, f"the guide no longer says: {words}"
         return words

@@ -43,9 +43,9 @@ class Bench:
         The proxy has one worker, so every request that it forwarded earlier reaches the upstream before the
         barrier does.
         """
-        target = b"/fence-%d" % random.SystemRandom().randrange(1 << 40)
+        target = b"/barrier-%d" % random.SystemRandom().randrange(1 << 40)
         with self.proxy.client() as client:
-            response = client.request(b"GET %s HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n"
+            response = client.request(b"GET %s HTTP/1.1\r\nHost: barrier.example\r\nConnection: close\r\n\r\n"
                                       % target)
         assert response.status == 200, f"the barrier request got {response.status}: {response.body!r}"
         assert response.body == target, f"the barrier got another response: {response.body[:200]!r}"

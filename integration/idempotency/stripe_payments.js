@@ -5,7 +5,7 @@ const http = require('http');
 const Stripe = require('stripe');
 
 const [count, ...sidecars] = process.argv.slice(2).map(Number);
-const SCENES = ['plain', 'lost', '429', '503', 'expired-token', 'lost-then-new-token'];
+const SCENARIOS = ['plain', 'lost', '429', '503', 'expired-token', 'lost-then-new-token'];
 const AT_ONCE = 100;
 const CALLS_MAX = 10;
 
@@ -61,7 +61,7 @@ balancer.listen(0, '127.0.0.1', async () => {
   let next = 0;
   await Promise.all(Array.from({length: AT_ONCE}, async () => {
     while (next < count) {
-      const name = `${SCENES[next % SCENES.length]}.${next++}`;
+      const name = `${SCENARIOS[next % SCENARIOS.length]}.${next++}`;
       console.log(JSON.stringify(await pay(name, ...tokens)));
     }
   }));

@@ -50,13 +50,13 @@ def test_tls_verifies_the_chain_and_the_name(backend, upstream):
                                for host in ("localhost", "127.0.0.1"))
         stores = {"system": {"url": by_name},
                   "named": {"url": by_address, "server_name": "localhost"},
-                  "stranger": {"url": by_name, "ca": str(UNTRUSTED.ca)},
+                  "untrusted": {"url": by_name, "ca": str(UNTRUSTED.ca)},
                   "address": {"url": by_address},
                   "sni": {"url": f"rediss://localhost:{spy.port}"}}
         with sidecar_for(upstream, stores, environment={"SSL_CERT_FILE": CA}) as sidecar:
             assert_works(sidecar, "system")
             assert_works(sidecar, "named")
-            assert_refused(sidecar, "stranger", "TLS failed: self.signed certificate")
+            assert_refused(sidecar, "untrusted", "TLS failed: self.signed certificate")
             assert_refused(sidecar, "address", "TLS failed: the certificate is not valid for the server's")
             sidecar.wait_for_log("check server_name (in `outrider ctl`")
             wait_until(lambda: "localhost" in spy.names, what="the name in SNI")

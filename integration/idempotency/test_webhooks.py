@@ -197,7 +197,7 @@ def test_a_delivery_without_the_key_is_forwarded_and_counted_unless_required(sub
         sidecar = subject.serve(app.port, idempotency=WEBHOOK)
         assert post(sidecar, body=body, fields=fields).status == 401
         subject.wait_for_outcomes(keyless=1)
-        assert alerts(sidecar) == [], "a stranger raises no alert"
+        assert alerts(sidecar) == [], "an untrusted client raises no alert"
         assert [post(sidecar, body=body, fields=fields).body for _ in range(2)] == [body, body]
         subject.wait_for_outcomes(keyless=3)
         (alert,) = wait_until(lambda: alerts(sidecar))

@@ -93,7 +93,7 @@ class Node:
     leaderless: list = ()
     dead: list = ()
     absent: list = ()
-    job: str = "quorum"
+    job: str = "control"
 
     def samples(self, now):
         yield "control_has_leader", {}, int(now not in self.leaderless)
@@ -151,14 +151,15 @@ OUTAGES = {
     "a handler does not mark":
         ("DuplicateExecutionPossible", 1, [Replica(alerts={"exactly_once_mark_missing": first(1)}), WELL]),
 
-    "the quorum has no leader": ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
-    "all nodes of the quorum are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
+    "the control plane has no leader":
+        ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
+    "all nodes of the control plane are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
 
     # These scenarios page on-call, although ideally they would not. docs/reference/alerts.md
     # explains each LIMIT.
-    "LIMIT: a stranger keeps provoking the application's 5xx":
+    "LIMIT: an attacker keeps provoking the application's 5xx":
         ("RequestsFail", 6, [Replica(0, fails=per_minute(12))]),
-    "LIMIT: a stranger keeps abandoning an idle route's slow requests":
+    "LIMIT: an attacker keeps abandoning an idle route's slow requests":
         ("ServiceHangs MostReplicasFail", 6,
          [Replica(0, abandoned=per_minute(12), alerts={"requests_rejected_or_abandoned": LASTING})]),
 }
@@ -191,17 +192,17 @@ CALM = {
     "one pod of two fails its readiness probe":
         [Replica(0, pod_unready=LASTING), Replica(pod_unready=BEFORE)],
     "the leader changes": 3 * [Replica(alerts={"no_leader": first(0.5)})],
-    "one node of the quorum is cut off": [Node(leaderless=LASTING), Node(), Node()],
+    "one node of the control plane is cut off": [Node(leaderless=LASTING), Node(), Node()],
 
     "six plain requests to an idle TLS port":
         [Replica(0, alerts={"tls_handshakes_failing": minute_after(TWO)})],
     "a scanner stays at an idle TLS port": [Replica(0, alerts={"tls_handshakes_failing": LASTING})],
     "favicons": [Replica(refuses=one_every(2), route="")],
     "a scanner of paths on an idle service": [Replica(0, refuses=per_minute(12), route="")],
-    "a stranger posts without a key": [Replica(0, refuses=per_minute(12), route="pay")],
+    "an untrusted client posts without a key": [Replica(0, refuses=per_minute(12), route="pay")],
     "anonymous requests follow a deploy":
         [Replica(alerts={"content_deduplication_ineffective": LASTING}), WELL],
-    "a stranger causes evictions": [Replica(alerts={"slow_clients_evicted": LASTING})],
+    "an untrusted client causes evictions": [Replica(alerts={"slow_clients_evicted": LASTING})],
     "one client hits its rate limit": [Replica(refuses=per_minute(20))],
 
     # These scenarios do not page on-call, although ideally they would.

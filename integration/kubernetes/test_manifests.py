@@ -293,7 +293,7 @@ def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
     assert (tmp_path / "rendered/shop.yaml").read_text() == committed
 
 
-@pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "quorum"]])
+@pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "core"]])
 @pytest.mark.needs("kubectl", "envsubst")
 def test_envsubst_replaces_only_the_variables_of_the_user(tmp_path, flags):
     """Flux substitutes variables after kustomize has rewritten the YAML."""

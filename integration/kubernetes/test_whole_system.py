@@ -143,7 +143,7 @@ def test_new_pods_serve_the_version_without_the_control_plane(tmp_path, options,
                 with payments.step("the rollout"):
                     operator.roll_out()
                 with Load(shop, "shop", 80, request=greeting) as greetings:
-                    with payments.step("the quorum dies"):
+                    with payments.step("the control plane dies"):
                         operator.kill_control_plane()
                     with payments.step("the pods are replaced"):
                         for name in old_pods:

@@ -158,7 +158,8 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed(access):
         dead = control_plane.leader()
         dead.kill()
         count = len(writer.acknowledged)
-        wait_until(lambda: len(writer.acknowledged) > count + 100, 30, "rows without the quorum's leader")
+        wait_until(lambda: len(writer.acknowledged) > count + 100, 30,
+                   "rows without the control plane's leader")
         dead.start()
         control_plane.leader()
         assert [name for name, role in roles(members).items() if role == "leader"] == [

@@ -94,4 +94,4 @@ def test_writes_to_the_service_cost_the_control_plane_no_write(control_plane, gr
 
     settle(group)
     with Writers(group, pause=0.03) as writers:
-        wait_until(quiet, 30, "a hundred writes without a write to the quorum")
+        wait_until(quiet, 30, "a hundred writes without a write to the control plane")

@@ -66,5 +66,5 @@ def test_a_control_plane_that_is_back_does_not_wait_for_the_former_lease(control
         control_plane.restart(0)
         back = clock.now()
         took = max(first_write(sidecar, 0) for sidecar in group.sidecars) - back
-        print(f"\n{backend.name}: writes resumed {took:.3f} s after the quorum was back")
+        print(f"\n{backend.name}: writes resumed {took:.3f} s after the control plane was back")
         assert took < 3

@@ -65,7 +65,7 @@ def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
 
     same = ctl(asked, "transfer", "ledger", "--to", leader.member, "--json")
     assert (same.returncode, json.loads(same.stdout)["token"]) == (0, before[1])
-    assert "not in contact with a member named stranger" in refusal("--to", "stranger")
+    assert "not in contact with a member named outsider" in refusal("--to", "outsider")
     for query in "to=a%20b", "force=maybe", "force", "too=x":
         assert asked.admin(f"/leader/ledger/transfer?{query}", "POST").status == 400
 

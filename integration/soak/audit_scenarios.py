@@ -53,7 +53,7 @@ FEATURES = {
 }
 
 
-class Scenario(collections.namedtuple("Scene", "store on_unknown feature application fault")):
+class Scenario(collections.namedtuple("Scenario", "store on_unknown feature application fault")):
     def __str__(self):
         return " ".join(self)
 
@@ -345,7 +345,7 @@ def store_away(world):
 
 def control_plane_away(world):
     leader = world.victim()
-    take_away(world, "the quorum", world.control_plane.members[0])
+    take_away(world, "the control plane", world.control_plane.members[0])
     killed = world.faults[0].ended
     # A leader renews its lease before half of it has passed. So the lease expires between half a lease and a
     # whole lease after the kill.
@@ -426,13 +426,14 @@ def play_in_child(scenario):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("words", nargs="*")
-    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="scenes at once")
-    parser.add_argument("--list", action="store_true", help="only names the scenes")
+    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)),
+                        help="number of scenarios to run at once")
+    parser.add_argument("--list", action="store_true", help="only lists the scenarios")
     options = parser.parse_args()
     among = valid_scenarios() if len(options.words) == len(Scenario._fields) else chosen_scenarios(SEED)
     scenarios = [scenario for scenario in among if set(options.words) <= set(scenario)]
     if not scenarios:
-        parser.error("no scene has all these words; --list names the scenes")
+        parser.error("no scenario has all these words; --list shows the scenarios")
     if options.list:
         print(*scenarios, sep="\n")
         return 0

@@ -19,7 +19,7 @@ TOTALS = ("nodes killed", "disks cut off", "calls", "acknowledged", "unknown", "
 
 def main(arguments):
     parser = argparse.ArgumentParser(
-        description="Many failures of a quorum, round after round, each judged by control_view.py.")
+        description="Injects rounds of failures into a control plane, and checks each with control_view.py.")
     parser.add_argument("--faults", default="kill")
     parser.add_argument("--cycles", type=int, default=50)
     parser.add_argument("--round", type=int, default=25, help="failures of one cluster before it is judged")

@@ -187,7 +187,7 @@ def check(options):
 
 def parse(arguments):
     parser = argparse.ArgumentParser(
-        description="Checks from the clients' side that a quorum is linearizable while its nodes are killed.")
+        description="Checks that clients see a linearizable control plane while its nodes are killed.")
     parser.add_argument("--seed", type=int, default=None, help="default: a random one, which is printed")
     parser.add_argument("--seconds", type=float, default=None,
                         help="no new failures after this time (default 10, without a bound with --strikes)")

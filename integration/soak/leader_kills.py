@@ -60,7 +60,7 @@ def measure(kills, **settings):
 
 def main(arguments):
     parser = argparse.ArgumentParser(
-        description="Measures how long a quorum takes no writes after kill -9 of its leader.")
+        description="Measures how long a control plane accepts no writes after kill -9 of its leader.")
     parser.add_argument("--kills", type=int, default=40)
     parser.add_argument("--heartbeat", default="100ms", help="default: 100ms, outrider's own")
     parser.add_argument("--election-timeout", default="500ms", help="default: 500ms, outrider's own")

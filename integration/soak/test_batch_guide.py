@@ -39,7 +39,7 @@ class GuideWorld(World):
                                                for name in ("lock", "kill_application", "kill_replica"))])
 def test_the_guide_passes_the_audit(fault, report):
     summary, violations = play(Scenario("log", "reject", "batch", "node", fault), GuideWorld)
-    report.append(f"the recipe, {summary}")
+    report.append(f"the guide, {summary}")
     assert not violations, violations[0]
 
 

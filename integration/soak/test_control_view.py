@@ -104,7 +104,7 @@ def test_a_lease_lives_from_the_beginning_of_its_last_renewal(observed, fast, ea
 # ---- real nodes --------------------------------------------------------------------------------------------
 
 def summarise(report, summary):
-    report.append("quorum's view: " + ", ".join(f"{name} {value}" for name, value in summary.items()))
+    report.append("control plane: " + ", ".join(f"{name} {value}" for name, value in summary.items()))
 
 
 @pytest.mark.parametrize("faults", ["kill,pause,partition", "kill,power,disk"])

@@ -45,7 +45,7 @@ MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
 ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
           ("db", "exactly-once")]
-OWNER, UNTRUSTED = "owner", "stranger"  # UNTRUSTED forges webhook deliveries
+OWNER, UNTRUSTED = "owner", "attacker"  # UNTRUSTED forges webhook deliveries
 Operation = collections.namedtuple("Operation", "store mode key")
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Finds habits that make C++ hard to read, and that clang-tidy has no check for.
 
-    tests/habits/habits.py FOLDER_OR_FILE…
+    tests/habits/habits.py DIRECTORY_OR_FILE…
 
 It reads tokens, not types, so it needs no build. Each finding is an error.
 """

@@ -206,7 +206,7 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
     layer = layer_of(file)
     if not layer:
         yield Violation(file, 1, "layer",
-                        "this folder is no layer yet: give it a row in tests/layering/layering.py")
+                        "this directory is not a layer yet: add a row to tests/layering/layering.py")
     may = {layer, *LAYERS.get(layer, ())}
     pure = "*" not in may and is_pure(root, file)
     for match in INCLUDE.finditer(blank(text, literals=False)):

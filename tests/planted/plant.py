@@ -141,7 +141,7 @@ def run_test(number, bug):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true",
-                        help="only checks that the table fits the code and the promises")
+                        help="only checks that the table fits the code and the guarantees")
     parser.add_argument("names", nargs="*", help="the bugs to look for (all)")
     options = parser.parse_args()
     if unknown := set(options.names) - set(BUGS):

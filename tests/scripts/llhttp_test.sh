@@ -87,6 +87,6 @@ unset OUTRIDER_LLHTTP_SOURCE
 sed -i 's/MINOR 10/MINOR 1/' "$release/include/llhttp.h"
 expect "the source is remembered, and refused if too old" 1 "no include/llhttp.h of version 9.2" configure
 export OUTRIDER_LLHTTP_SOURCE="$dir/none"
-expect "a folder without llhttp" 1 "none has no include/llhttp.h" configure
+expect "a directory without llhttp" 1 "none has no include/llhttp.h" configure
 
 exit $failed

@@ -306,7 +306,7 @@ def problem_of(response, status, kind):
     assert problem["status"] == status
     assert problem["detail"] and problem["title"], problem
     assert response.one("proxy-status"), "outrider says that it made this itself"
-    assert response.one("link"), "where the promise is published"
+    assert response.one("link"), "where the guarantee is published"
     assert not response.all("idempotent-replayed")
     return problem
 

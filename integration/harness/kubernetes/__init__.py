@@ -58,8 +58,8 @@ def helm_directory(major):
 class ApiServer:
     """The API server and its store, without controllers. Skips the test if a tool is missing.
 
-    `store` is "etcd", "quorum" (Outrider's control plane), or the URLs of a running store. The processes
-    ("parts") are named apiserver, and either etcd or quorum-0 to quorum-2.
+    `store` is "etcd", "control" (Outrider's control plane), or the URLs of a running store. The processes
+    ("parts") are named apiserver, and either etcd or control-0 to control-2.
     """
 
     start_command = "light"
@@ -69,9 +69,9 @@ class ApiServer:
                          "KUBE_PORTS": " ".join(str(free_port()) for _ in range(7))}
         # scripts/cluster starts these outrider processes, so children.py cannot see them crash. __exit__()
         # checks them instead.
-        self.watched = {f"quorum-{n}" for n in range(3) if store == "quorum"}
-        if store == "quorum":
-            self.settings["KUBE_QUORUM"] = PROGRAM
+        self.watched = {f"control-{n}" for n in range(3) if store == "control"}
+        if store == "control":
+            self.settings["KUBE_CONTROL"] = PROGRAM
         elif store != "etcd":
             self.settings["KUBE_STORE"] = store
 
@@ -179,7 +179,7 @@ class ApiServer:
 
     def start(self, part="apiserver"):
         self.script("start", part)
-        if part.startswith("quorum"):
+        if part.startswith("control-"):
             self.watched.add(part)
 
     def await_ready(self):

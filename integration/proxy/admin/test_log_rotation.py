@@ -50,12 +50,12 @@ def test_the_guide_rotates_the_log(tmp_path):
     if subprocess.run([*alone, "true"]).returncode != 0:
         pytest.skip("no pid namespace can be made")
     guide = re.search(r"^/var/log/outrider/.*?^}\n", PAGE.read_text(), re.S | re.M)[0]
-    (tmp_path / "recipe").write_text(guide.replace("/var/log/outrider", str(tmp_path)))
-    (tmp_path / "recipe").chmod(0o644)
+    (tmp_path / "logrotate.conf").write_text(guide.replace("/var/log/outrider", str(tmp_path)))
+    (tmp_path / "logrotate.conf").chmod(0o644)
     sidecar = Sidecar(OK, log={"access": str(tmp_path / "access.log")})
     (tmp_path / "sidecar.toml").write_text(sidecar.text())
     script = """"$0" run -c sidecar.toml &
-        "$0" wait -c sidecar.toml -- logrotate --force --state state recipe
+        "$0" wait -c sidecar.toml -- logrotate --force --state state logrotate.conf
         until [ -e access.log ]; do sleep 0.05; done
         "$0" drain -c sidecar.toml --timeout 60s
         wait $!"""

@@ -45,11 +45,11 @@ def outcome(port, upstream, raw):
             pass
     # Once this barrier request has a response, everything before it has reached the upstream.
     with RawClient(port) as barrier:
-        barrier.request(b"GET /fence HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n")
+        barrier.request(b"GET /barrier HTTP/1.1\r\nHost: barrier.example\r\nConnection: close\r\n\r\n")
     targets = [request.target for request in list(upstream.requests)]
     if b"/smuggled" in targets:
         word = "served"
-    elif [target for target in targets if target != b"/fence"] or upstream.errors:
+    elif [target for target in targets if target != b"/barrier"] or upstream.errors:
         word = "accepted"  # `errors` means that the proxy forwarded bytes that the upstream could not parse
     elif waits:
         word = "waits"

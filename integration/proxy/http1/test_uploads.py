@@ -295,8 +295,8 @@ def test_the_rest_of_an_acknowledged_upload_is_never_a_request(subject, then):
 
 def arrived(sidecar, app):
     """Sends a barrier request, and returns the targets that reached the service before it."""
-    assert sidecar.get("/fence").status == 200
-    return [head.target for head in app.heads if head.target != b"/fence"]
+    assert sidecar.get("/barrier").status == 200
+    return [head.target for head in app.heads if head.target != b"/barrier"]
 
 
 @pytest.mark.parametrize("fields, body", [

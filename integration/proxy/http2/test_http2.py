@@ -216,8 +216,8 @@ def test_request_smuggling_never_reaches_the_upstream(upstream, client, name):
     client.send(f.headers(client.new_id(), fields))
     response = client.response(1)
     assert (response.status, response.reset) == (status, None if status else f.PROTOCOL_ERROR)
-    assert client.get("/fence").body == b"/fence"
-    assert [request.target for request in upstream.heads] == [b"/fence"]
+    assert client.get("/barrier").body == b"/barrier"
+    assert [request.target for request in upstream.heads] == [b"/barrier"]
 
 
 @pytest.mark.parametrize("length, bodies",
@@ -226,7 +226,7 @@ def test_a_request_in_a_body_stays_a_body(upstream, client, length, bodies):
     client.send(f.headers(client.new_id(), f.head(more=length), end=False)
                 + f.data(1, b"0\r\n\r\n" + HIDDEN.encode(), end=True))
     client.response(1)
-    assert client.get("/fence").body == b"/fence"
+    assert client.get("/barrier").body == b"/barrier"
     assert [request.body for request in upstream.heads] == bodies + [b""]
 
 

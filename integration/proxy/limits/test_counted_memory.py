@@ -115,7 +115,7 @@ SCENARIOS = {
 
 
 def assert_counted(allocated, counted):
-    assert allocated > 25_000, "the scene buffers nothing"
+    assert allocated > 25_000, "the scenario buffers nothing"
     assert 0.85 * allocated < counted < 1.5 * allocated
 
 

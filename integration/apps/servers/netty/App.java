@@ -14,7 +14,7 @@ public class App extends SimpleChannelInboundHandler<FullHttpRequest> {
         var body = Unpooled.wrappedBuffer(target.path().getBytes());
         var response = new DefaultFullHttpResponse(HttpVersion.HTTP_1_1, HttpResponseStatus.OK, body);
         HttpUtil.setContentLength(response, body.readableBytes());
-        // The test puts the recipe's line here.
+        // The test puts the guide's line here.
         long wait = Long.parseLong(target.rawQuery());
         context.executor().schedule(() -> context.writeAndFlush(response), wait, TimeUnit.MILLISECONDS);
     }
