@@ -237,7 +237,7 @@ def test_every_configuration_is_valid_and_listens_on_both_families(api_server, t
 def test_no_manifest_has_a_secret_or_an_image_of_another_version():
     text = "".join(path.read_text() for path in MANIFESTS.rglob("*.*"))
     assert not re.search(r'kind: Secret|^ *(secret|password) *=(?! "(\$|\\u0024)\{\w+\}"$)', text, re.M)
-    versions = re.findall(r"(?:image: outrider:|newTag: )([\w.]+)", text)
+    versions = re.findall(r"(?:image: outrider:|newTag: )([\w.-]+)", text)
     assert set(versions) == {outrider("--version").strip()}
 
 
@@ -293,7 +293,7 @@ def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
     assert (tmp_path / "rendered/shop.yaml").read_text() == committed
 
 
-@pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "quorum"]])
+@pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "core"]])
 @pytest.mark.needs("kubectl", "envsubst")
 def test_envsubst_replaces_only_the_variables_of_the_user(tmp_path, flags):
     """Flux substitutes variables after kustomize has rewritten the YAML."""

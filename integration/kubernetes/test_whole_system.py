@@ -19,7 +19,7 @@ from harness.protocols.pki import ROOT
 from harness.guide_text import Section
 from harness.sidecar import wait_until
 
-IMAGE = "registry.example/outrider:0.9.0"
+IMAGE = "registry.example/outrider:1.0.0-rc.1"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "control-plane-kubernetes"
 GUARDED_BY_THE_CONTROL_PLANE = """
@@ -143,7 +143,7 @@ def test_new_pods_serve_the_version_without_the_control_plane(tmp_path, options,
                 with payments.step("the rollout"):
                     operator.roll_out()
                 with Load(shop, "shop", 80, request=greeting) as greetings:
-                    with payments.step("the quorum dies"):
+                    with payments.step("the control plane dies"):
                         operator.kill_control_plane()
                     with payments.step("the pods are replaced"):
                         for name in old_pods:
