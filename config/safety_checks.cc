@@ -80,7 +80,7 @@ std::string_view callers_lost(const Route& old_route, const Route* new_route) {
                                       : "allows more callers";
 }
 
-// Returns the methods and paths that the route's upstream can get.
+// Returns the methods and paths of the requests that the route can forward, after any rewrite of the path.
 MatchSettings upstream_view(const Route& route) {
     MatchSettings out;
     out.path = route.match.path;
@@ -114,12 +114,15 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
     return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_selector);
 }
 
-// Returns whether to ignore `route` when following the requests of `keyed`, a route with idempotency keys. A
-// route that responds or redirects executes nothing, so it is harmless by itself. But a later change may
-// remove it, so the comparison continues with the routes after it, which must still find the keys.
+// Returns whether the comparison ignores `route` when it looks for the route that gets the requests of
+// `keyed`. `keyed` is a route with idempotency keys.
 //
-// The exception is a 307 or 308 redirect of all requests of `keyed`, because clients would then send each
-// retry somewhere else.
+// A route that responds or redirects executes no request, so it cannot cause a duplicate. But a later config
+// change may remove that route, and its requests would then reach the routes after it. The comparison
+// therefore skips the route, and checks that the later routes still find the stored keys.
+//
+// A route that redirects all requests of `keyed` with 307 or 308 is not skipped, because clients would send
+// each retry to the new location.
 bool is_skipped(const Route& route, std::string_view safety_check, const Route& keyed) {
     if (safety_check != kKeys) return false;
     if (!route.redirect) return route.respond.has_value();
@@ -132,8 +135,8 @@ MatchSettings in_lower_case(MatchSettings match) {
     return match;
 }
 
-// Returns true if `one` ignores an account header, such as X-Merchant-Id, that `other` hashes into the IDs of
-// its keys.
+// Returns true if `one` ignores an account header, such as X-Merchant-Id, and `other` does not. An account
+// header that is not ignored is hashed into each key's ID, so the two settings would compute different IDs.
 bool ignores_more_accounts(const IdempotencySettings& one, const IdempotencySettings& other) {
     return std::ranges::any_of(one.ignore_headers, [&](const std::string& name) {
         return names_account(name) && !other.ignores(name);
@@ -163,12 +166,12 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
         return "loses its stored idempotency keys, because its ignore_headers change";
     if (!same_selectors(before.key, after.key))
         return "loses its stored idempotency keys, because its key changes";
-    // Switching to mode = "content" keeps the keys that clients send, but not the keys of webhooks.
+    // A change of mode loses the stored keys, except for a change from "request" to "content".
     if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "loses its stored idempotency keys, because its mode changes";
-    // Compare only the listed methods, not the PUT and DELETE that on_unknown = "exactly-once" adds
-    // implicitly. An alert recommends changing "exactly-once" to "reject", and that change must pass this
-    // check.
+    // Compare only the methods that the `methods` setting lists. on_unknown = "exactly-once" also protects
+    // PUT and DELETE implicitly, but losing that protection is allowed. The reason is that an alert
+    // recommends changing "exactly-once" to "reject", so that change must pass this check.
     if (contains(before.methods, method) && !contains(after.methods, method))
         return "loses the stored idempotency keys of one of its methods";
     if (after.key_ttl() < before.key_ttl())
@@ -272,8 +275,8 @@ class Comparison {
             {.safety_check = safety_check, .before = old_index, .after = new_index, .reason = reason});
     }
 
-    // Follows the requests of an old route to the new routes in `candidates`, and calls `loss_check` for each
-    // one that gets some of those requests. If `methods` is not empty, only requests with these methods
+    // Finds the new routes among `candidates` that get some of an old route's requests, and calls
+    // `loss_check` for each of those new routes. If `methods` is not empty, only requests with these methods
     // count. Returns whether a loss was recorded.
     bool follow(std::string_view safety_check, std::size_t old_index, const std::vector<std::string>& methods,
                 const std::vector<std::size_t>& candidates, LossCheck loss_check) {
@@ -285,8 +288,9 @@ class Comparison {
         const MatchSettings wanted_in_lower_case = in_lower_case(*wanted);
 
         for (const std::size_t new_index : candidates) {
-            // An earlier old route had the same match, so `old_route` never got these requests. This shortcut
-            // makes unchanged routes cheap to compare.
+            // Skip a new route that has the same match as an old route before `old_route`. That earlier route
+            // took all such requests, so `old_route` never got them. This shortcut makes unchanged routes
+            // cheap to compare.
             if (same_match_[new_index] < old_index &&
                 !is_skipped(old_.routes[same_match_[new_index]], safety_check, old_route))
                 continue;
@@ -321,9 +325,10 @@ class Comparison {
         return true;
     }
 
-    // Returns the reason that `loss_check` gives for `requests`. Returns "" if no request really moves from
-    // the old route to the new one, because earlier routes on either side take them all. A `new_index` past
-    // the last route means that no new route matches.
+    // Returns why `requests` lose a protection when they move from the old route to the new route, according
+    // to `loss_check`. Returns "" if they lose none, or if no request really moves. A request does not move
+    // if an earlier route matches it first, in either the old or the new settings. A `new_index` past the
+    // last route means that no new route matches.
     //
     // Several earlier routes may cover `requests` together, but shadows() tests only one route at a time. The
     // requests are therefore split by method and path, and each part is tested separately.
@@ -359,8 +364,9 @@ class Comparison {
         return {};
     }
 
-    // Looks for a new route through which additional callers can reach the old route's paths on its upstream.
-    // Such a route may use another listener, a rewrite or another host. Records the first one as a loss.
+    // Looks for a new route that bypasses the old route's `callers` list: it lets additional callers reach
+    // the same paths on the same upstream. Such a route may use another listener, a rewrite or another host.
+    // The first such route is recorded as a loss.
     void find_bypass(std::size_t old_index) {
         const Route& old_route = old_.routes[old_index];
         const MatchSettings protected_paths = upstream_view(old_route);
@@ -496,7 +502,8 @@ class Comparison {
         return true;
     }
 
-    // Returns why `new_route` sends some key to another place than `old_route` does, or "".
+    // Returns why `new_route` sends some shard key to a different destination than `old_route` does. Returns
+    // "" if every shard key keeps its destination.
     std::string_view ranges_lost(const Route& old_route, const Route* new_route) {
         if (new_route == nullptr || new_route->clusters.empty()) return {};
         if (!old_route.leader_guard.empty() && !new_route->leader_guard.empty() &&

@@ -1,5 +1,5 @@
-// The visitors in this file start with empty settings. Wherever a table can appear, they add one, so that
-// they visit every setting with its default value.
+// The visitors in this file start with empty settings. Wherever the settings can have a table, a visitor adds
+// an empty table and visits it. That way, the visitor sees every setting with its default value.
 #include "config/schema.h"
 
 #include <vector>

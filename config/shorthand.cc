@@ -44,8 +44,8 @@ Result<OptionAddress> parse_http_url(std::string_view scheme, std::string_view r
     return OptionAddress{*address, https};
 }
 
-// Expands the short forms of an address. "3000" gets `port_host`, ":3000" gets `colon_host`, and a path
-// becomes an absolute "unix:" address.
+// Expands the short forms of an address. "3000" becomes "<port_host>:3000", ":3000" becomes
+// "<colon_host>:3000", and a path becomes a "unix:" address with an absolute path.
 std::string expand_address(std::string_view text, std::string_view port_host, std::string_view colon_host,
                            const std::string& directory) {
     if (parse_decimal(text)) return std::string(port_host) + ":" + std::string(text);
@@ -80,7 +80,8 @@ Result<OptionAddress> parse_upstream(std::string_view text, const std::string& d
     return to;
 }
 
-// As in most servers, ":8080" means every address. A port alone stays on loopback.
+// Parses an address on which Outrider listens. As in most servers, ":8080" means 0.0.0.0:8080. A bare port,
+// such as "8080", means 127.0.0.1:8080.
 Result<HostPort> parse_own_address(std::string_view text, const std::string& directory) {
     const Result<OptionAddress> parsed =
         parse_option_address(expand_address(text, "127.0.0.1", "0.0.0.0", directory), parse_listen_or_unix);
@@ -98,9 +99,9 @@ bool reaches(const HostPort& to, const HostPort& listen) {
                                       (listen.host == "::" && is_loopback(to.host)));
 }
 
-// Returns the listener's address. If Outrider also starts the service (`options.command`), it probably runs
-// on a hosting platform. Such a platform connects from outside, so the default is then all addresses, on the
-// port in the variable PORT.
+// Returns the listener's address. If Outrider also starts the service (`options.command`), Outrider is
+// probably running on a hosting platform, which sends requests from outside the machine. The default is then
+// to listen on all addresses, on the port that the environment variable PORT names.
 Result<HostPort> listen_address_for(const Shorthand& options, const std::string& directory,
                                     const EnvLookup& env) {
     if (!options.listen.empty()) return parse_own_address(options.listen, directory);
@@ -112,8 +113,9 @@ Result<HostPort> listen_address_for(const Shorthand& options, const std::string&
     return address;
 }
 
-// Returns whether the value of --keys looks like a variable, a kind of store or a host. Treating it as a
-// directory would appear to work, but each replica would have its own keys.
+// Returns whether the value of --keys looks like a variable, a kind of store or a host, rather than a
+// directory. Using such a value as a directory would appear to work, but the replicas would not share their
+// idempotency keys.
 bool is_unlikely_directory(std::string_view text) {
     constexpr std::string_view kKinds[] = {"memory", "log",      "local", "file",  "pg",     "psql",
                                            "db",     "database", "cache", "mysql", "sqlite", "etcd",

@@ -49,8 +49,8 @@ bool has_variable(std::string_view text) {
     return found;
 }
 
-// Removes the first table header, or the first key with its value, from the valid TOML in `text`. Returns
-// that statement without its comments.
+// Removes the first statement from `text`, which must be valid TOML, and returns that statement without its
+// comments. A statement is a table header, or a key with its value.
 std::string take_statement(std::string_view& text) {
     std::string out;
     std::size_t at = 0;

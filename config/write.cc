@@ -21,9 +21,9 @@ void print_settings(FieldPrinter& printer, const Settings& settings) {
 // Writes one table, with the tables below it. An inlined table is written as { key = value }.
 class TomlWriter final : public FieldPrinter {
   public:
-    // Takes a key's path and its line, which is empty for an unset key. Returns the text to write instead, or
-    // "" to drop the line. The filter sees an inlined table as one line. It does not see a map that has its
-    // own header.
+    // A filter takes a setting's path and the TOML line for that setting. The line is empty if the setting is
+    // unset. The filter returns the text to write instead, or "" to drop the line. An inlined table is passed
+    // to the filter as one line. A map that is written under its own [header] is not filtered.
     using LineFilter = std::function<std::string(const std::string& path, const std::string& line)>;
 
     TomlWriter(Secrets mode, std::string path, bool inlined, LineFilter filter = nullptr)

@@ -46,8 +46,8 @@ void apply_match_rules(TableReader& match, MatchSettings& settings) {
     read_match_headers(match, settings);
 }
 
-// Checks the `clusters` setting. If the route mistakenly sets `cluster` too, the vector begins with that
-// extra entry, which `first` skips.
+// Checks the `clusters` setting. If the route mistakenly sets `cluster` too, the vector `clusters` begins
+// with an extra entry for that setting. The iterator `first` points past the extra entry.
 void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& clusters) {
     const std::span<TableReader> tables = route.children("clusters");
     const auto first = clusters.end() - static_cast<std::ptrdiff_t>(tables.size());

@@ -1,4 +1,4 @@
-// Implements the rules of the tables of a route that deal with failure and load.
+// Validates a route's tables for retries, rate limits, fault injection, idempotency and batching.
 #include <algorithm>
 #include <cmath>
 #include <string>

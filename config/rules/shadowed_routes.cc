@@ -26,7 +26,8 @@ bool path_covers(const MatchSettings& earlier, const MatchSettings& later) {
            path_matches(earlier.path, earlier.path_prefix, path_or_prefix(later));
 }
 
-// Returns the path condition of `match`, with each {id} replaced by the segment that `other` has there.
+// Returns the path condition of `match`, with each placeholder replaced by the segment at the same position
+// in the path of `other`. For example, if `match` has "/a/{x}" and `other` has "/a/b", the result has "/a/b".
 MatchSettings path_within(const MatchSettings& match, const MatchSettings& other) {
     MatchSettings out;
     out.path = with_ids_from(match.path, path_or_prefix(other));

@@ -91,8 +91,8 @@ class Checks {
                          const std::vector<std::string>& known) {
         if (name.empty() || std::binary_search(known.begin(), known.end(), name)) return;
 
-        // Limit the number of suggestions. Each one searches up to 10,000 known names, so many wrong names
-        // would block the main loop.
+        // Limit the number of suggestions. Each suggestion searches up to 10,000 known names, so a file with
+        // many wrong names would otherwise block the main loop.
         const bool suggest = suggested_ < kSuggestedMax;
         if (suggest) ++suggested_;
         const std::string suggestion = suggest ? did_you_mean(name, known) : "";

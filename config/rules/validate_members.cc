@@ -54,8 +54,9 @@ void check_advertised_address(const Settings& settings, Diagnostics& diagnostics
 
     const std::string why =
         "other sidecars that use " + to_string(*remote) + " cannot reach this sidecar at " + address + advice;
-    // Only warn if the file sets the loopback address explicitly and the peer is a DNS name. The name may
-    // resolve to this machine. Also, "${POD_IP:-127.0.0.1}" must pass `validate` outside a pod.
+    // Report a warning instead of an error if the file sets the loopback address explicitly and the peer is a
+    // DNS name, because that name may resolve to this machine. This also lets a file with address =
+    // "${POD_IP:-127.0.0.1}" pass `outrider validate` outside a pod.
     if (diagnostics.located(key) && !is_ip_literal(remote->host)) {
         diagnostics.warning(key, why);
     } else {

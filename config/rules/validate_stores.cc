@@ -17,8 +17,8 @@ namespace {
 
 // A store must be large enough for several responses.
 constexpr std::uint64_t kResponsesMin = 4;
-// A log store can stay within max_disk only if each response fits into one of its files. Therefore
-// max_response may be at most 1/64 of max_disk.
+// A log store spreads its records over several files, and can stay within max_disk only if each response fits
+// into one file. To ensure that, max_response may be at most 1/64 of max_disk.
 constexpr std::uint64_t kLoggedResponsesMin = 64;
 // A log record is below 16 MiB (base/wal/format.h). 1 MiB is left for the response's headers.
 constexpr Bytes kLoggedResponseMax{15 << 20};
@@ -90,9 +90,8 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
-// Requires explicit namespaces where several services may use one store. In a shared namespace, an
-// idempotency key that one service has seen would keep a request with the same key from reaching another
-// service.
+// Requires explicit namespaces where several services may use one store. If two services shared a namespace
+// and received the same idempotency key, the second service's request would be blocked as a duplicate.
 void check_namespaces(const Settings& settings, const StoreSettings& store, Diagnostics& diagnostics) {
     std::vector<std::size_t> users;
     bool several_services = false;

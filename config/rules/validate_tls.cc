@@ -25,8 +25,8 @@ bool asks_for_certificate(tls::Mode listener) {
     return listener == tls::Mode::kMutual || listener == tls::Mode::kOptional;
 }
 
-// Returns true for a forwarding header that Outrider cannot compute itself, such as X-Forwarded-User
-// (filters/selector.h).
+// Returns true if `selector` reads an X-Forwarded-* header whose value only a trusted proxy can supply, such
+// as X-Forwarded-User. Outrider computes X-Forwarded-For, -Host and -Proto itself (filters/selector.h).
 bool needs_trust(const Selector& selector) {
     constexpr std::string_view kPrefix = "X-Forwarded-";
     const std::string_view name = selector.name;

@@ -113,8 +113,8 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
                     "plane](config-control.md), and `kubernetes` uses a [Kubernetes "
                     "Lease](leadership.md#kubernetes-lease-backend) that is named after the group."});
 
-    // The Kubernetes backend does not support the next two settings, but recognizes them. The user then gets
-    // an explanation from rules/leadership.cc instead of "unknown key".
+    // The Kubernetes backend does not support the next two settings, but they still count as known for that
+    // backend. The user then gets an explanation from rules/leadership.cc instead of "unknown key".
     const bool knows_partitions = s.backend != LeadershipBackend::kMembers;
     v.field(
         "partitions", s.partitions, {2, 1024},

@@ -23,9 +23,9 @@ constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemory},
 
 constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
-// These two functions parse a store's `url`, and improve the error for a URL of the wrong type. Either `kind`
-// contradicts the URL, or the URL has an unknown scheme and was assumed to be for Redis. The errors never
-// quote the URL, which can contain a password.
+// These two functions parse a store's `url`, and give a more helpful error for a URL of the wrong type. That
+// happens in two cases: `kind` contradicts the URL, or the URL has an unknown scheme, which makes `kind`
+// default to "redis". The errors never quote the URL, because it can contain a password.
 Result<RedisUrl> parse_redis_store_url(std::string_view text) {
     Result<RedisUrl> url = parse_redis_url(text);
     if (url || text.find("redis") < text.find(':')) return url;
@@ -165,7 +165,8 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
 }
 
 void describe(FieldVisitor& v, StoreSettings& s) {
-    // Without a URL the kind has no default: a store that forgets its keys must be an explicit choice.
+    // The URL determines the default of `kind`. Without a URL, `kind` is required, so that nobody gets a
+    // memory store by accident. Such a store loses its keys on a restart.
     if (const std::optional<std::string> text = v.peek("url"))
         s.kind = is_for_postgres(*text) ? StoreKind::kPostgres : StoreKind::kRedis;
     v.field("kind", s.kind, kStoreKinds,

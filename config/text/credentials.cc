@@ -52,13 +52,14 @@ bool names_account(std::string_view header) {
                                                   "timestamp"};
     if (std::ranges::any_of(kAttemptParts, has_part) || varies_per_request(header)) return false;
 
-    // The short parts must begin a word: X-OrgName names an account, and X-Forgery does not.
+    // The short entries begin with a hyphen, so that they match only at the start of a word. For example,
+    // "-org" matches X-OrgName, but not X-Forgery.
     constexpr std::string_view kAccountParts[] = {
         "account",     "merchant", "customer", "organization", "partner",   "principal", "company",
         "workspace",   "project",  "seller",   "userinfo",     "client-id", "clientid",  "client-dn",
         "client-s-dn", "-org",     "-team",    "-store",       "-shop"};
-    // All X-Shopify-* headers would match "-shop", but most describe the delivery. Only a header with the
-    // whole word, such as X-Shopify-Shop-Domain, names the account.
+    // All X-Shopify-* headers would match "-shop", but most of them describe a webhook delivery, not an
+    // account. Count only those that contain "shop" as a whole word, such as X-Shopify-Shop-Domain.
     if (name.starts_with("-x-shopify-")) return has_part("-shop-");
     return std::ranges::any_of(kAccountParts, has_part);
 }

@@ -14,12 +14,12 @@ Position begin_of(const toml::source_region& region) {
     return {static_cast<unsigned>(region.begin.line), static_cast<unsigned>(region.begin.column)};
 }
 
-// Enforces two limits that toml++ 3.3 does not have. The scan follows TOML up to the first syntax error,
-// where parsing stops anyway.
-//   * Parts of a dotted key: the library frees nested tables recursively, so one long line of "a.a.a..."
-//     would overflow the stack.
-//   * Tables: the library keeps them in plain vectors, and searches those for each part of each header and
-//     dotted key. 4 MiB of "[[a]] [[a.b]] [[a.b.c]]" took 20 seconds.
+// Enforces two limits that toml++ 3.3 does not have. The scan is accurate only up to the first syntax error.
+// That is enough, because toml++ stops parsing there.
+//   * The number of parts in a dotted key is limited. The library frees nested tables recursively, so one
+//     long line of "a.a.a..." would overflow the stack.
+//   * The number of tables is limited. The library keeps the tables in plain vectors, which it searches for
+//     each part of each header and dotted key. Parsing 4 MiB of "[[a]] [[a.b]] [[a.b.c]]" took 20 seconds.
 class TableScan {
   public:
     explicit TableScan(std::string_view text) : text_(text) {}

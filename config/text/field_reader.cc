@@ -61,8 +61,9 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
                                                   const Notes& notes) {
     std::optional<std::size_t> index;
     read(key, notes, [&] {
-        // Report a value of the wrong type with `notes.values` if that is set. Unlike `words`, it omits the
-        // words that a validation rule would reject.
+        // If the value is not a string, the error lists the allowed values. Prefer `notes.values` for that
+        // list, because `words` may include a word that a later rule rejects. For example, `words` for a
+        // cluster's `tls` includes "optional", which only a listener accepts.
         if (!notes.values.empty() && !reader_.holds(key, Value::Kind::kString)) {
             std::string ignored;
             return reader_.text(key, ignored, notes.values);
@@ -76,7 +77,8 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
 void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes& notes) {
     read(key, notes, [&] {
         std::string text;
-        // Leave the description out of error messages if it has a Markdown link, which is meant for the docs.
+        // Do not show `notes.values` in an error message if it contains a Markdown link. Such a text is meant
+        // only for the docs.
         const bool has_link = notes.values.find("](") != std::string_view::npos;
         if (!reader_.text(key, text, has_link ? "" : notes.values)) return false;
         const Result<void> parsed = parse(text);

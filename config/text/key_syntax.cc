@@ -1,4 +1,4 @@
-// Implements the grammars of syntax.h that belong to a single key.
+// Implements the parsers in syntax.h that are specific to one setting.
 #include <algorithm>
 #include <array>
 #include <string>

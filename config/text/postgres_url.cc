@@ -93,9 +93,9 @@ bool libpq_accepts(std::string_view parameter) {
     return options != nullptr;
 }
 
-// Returns the error for a URL parameter that libpq rejects. `number` is its position, counted from 1. If a
-// password has an unencoded '?' or '&', its remainder looks like a parameter. When that may be the case, the
-// error gives the position instead of the name.
+// Returns the error for a URL parameter that libpq rejects. `number` is the parameter's position, counted
+// from 1. If a password has an unencoded '?' or '&', the rest of the password looks like a parameter. So if
+// the name could be part of a password, the error shows the parameter's position instead of its name.
 Error parameter_error(std::string_view query, std::string_view name, unsigned number) {
     const auto has = [&](std::string_view part) { return query.find(part) != std::string_view::npos; };
     const bool is_word = !name.empty() && name.size() <= 40 &&

@@ -46,8 +46,8 @@ std::vector<std::string> settings_under(const std::string& header, const KeyInde
     return settings;
 }
 
-// Returns the name that a setting had in 0.9, or "". The key alone is not enough, because in some tables the
-// keys are chosen by the user: a header named "ttl" has no old name.
+// Returns the name that a setting had in version 0.9, or "". The table's path must be checked too, because
+// the user chooses the keys of some tables. For example, a header named "ttl" has no old name.
 std::string_view deprecated_name_of(std::string_view table_path, std::string_view key) {
     return key == "ttl" && table_path.ends_with(".idempotency") ? "window" : "";
 }
@@ -257,8 +257,8 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
     if (!expand(member->value, path_of(key), raw)) return std::nullopt;
     for (const DeprecatedValue& value : kDeprecatedValues) {
         if (key != value.key || raw != value.old_word) continue;
-        // Put the replacement in double quotes. If the old value came from a variable, Variables::conceal()
-        // hides everything in single quotes.
+        // Use double quotes for the replacement, so that it stays visible. If the old value came from an
+        // environment variable, Variables::conceal() hides all text in single quotes.
         warning(key, deprecation_warning(raw, '"' + std::string(value.word) + '"'));
         raw = value.word;
     }

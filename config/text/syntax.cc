@@ -46,8 +46,8 @@ Result<std::string> parse_limited_name(std::string_view text, std::size_t max) {
     return std::string(text);
 }
 
-// A config file may name only these methods, so that a misspelled one is caught. They are IANA's methods
-// except CONNECT (Outrider is not a forward proxy), plus those of UPnP, Varnish and Vault.
+// A config file may name only these methods, so that a misspelled method is caught. The list has IANA's
+// methods and those of UPnP, Varnish and Vault. It omits CONNECT, because Outrider is not a forward proxy.
 const std::vector<std::string>& known_methods() {
     static const std::vector<std::string> kMethods{"GET",
                                                    "HEAD",
@@ -136,8 +136,8 @@ std::optional<Selector> parse_selector(std::string_view text,
     return selector;
 }
 
-// RFC 9110 section 7.6.1 and RFC 9112 section 6: these describe the connection or the framing,
-// which outrider writes itself.
+// These headers describe the connection or the message framing (RFC 9110 section 7.6.1 and RFC 9112 section
+// 6). Outrider manages them itself.
 constexpr std::array<std::string_view, 8> kFramingFields{
     "connection", "content-length", "keep-alive",        "proxy-connection",
     "te",         "trailer",        "transfer-encoding", "upgrade"};
@@ -305,7 +305,8 @@ Result<Selector> parse_key_part(std::string_view text) {
     return *part;
 }
 
-// Never change these spellings. They are hashed into key IDs, so retries would be executed twice.
+// Never change these spellings, because they are hashed into the IDs of idempotency keys. After a change, a
+// retry would not find its stored key, and the request would be executed twice.
 std::string to_string(const Selector& selector) {
     using enum Selector::Kind;
     switch (selector.kind) {
@@ -348,7 +349,8 @@ bool accepts_remote_clients(std::string_view host) {
 }
 
 Result<ServicePort> parse_service_port(std::string_view text) {
-    // Kubernetes names Services, namespaces and ports by the labels of RFC 1123. They are safe in a URL.
+    // In Kubernetes, the name of a Service, a namespace or a port is an RFC 1123 label. Such a label needs no
+    // escaping in a URL.
     const auto is_label = [](std::string_view label) {
         return !label.empty() && label.size() <= 63 && label.front() != '-' && label.back() != '-' &&
                label.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == std::string_view::npos;

@@ -8,7 +8,7 @@
 namespace outrider::config {
 namespace {
 
-// A key that belongs to more tables than this gives no useful hint.
+// If more tables than this have a key, a hint that lists them all would not be useful.
 constexpr std::size_t kTablesNamedMax = 3;
 
 // Returns a hint such as "; 'retry' belongs in [[route]]", or "".
@@ -59,9 +59,9 @@ std::string guess(std::string_view path, std::string_view key, const std::vector
     const Topic* const topic = index == nullptr ? nullptr : topic_within(table, key);
     if (topic == nullptr) return suggestion;
 
-    // For example, `check_interval` in [cluster.health] contains the setting `interval`, and also the word of
-    // the general topic about health checks. Suggest only the setting, because the user is already in the
-    // right table.
+    // In a nested table, a matching setting is a better hint than a general topic. For example, the unknown
+    // key `check_interval` in [cluster.health] matches the setting `interval`. It also matches the topic that
+    // explains how to turn on health checks, but the user has already done that.
     const bool is_nested = table.find('.') != std::string::npos;
     if (is_nested && !shorter.empty() && topic->tables.empty()) return suggestion;
     return suggestion + "; " + advice_of(*topic);
@@ -78,7 +78,8 @@ std::string unknown_setting_hint(std::string_view path, std::string_view key,
     if (topic != nullptr && !topic->tables.empty()) return "; " + advice_of(*topic);
     if (const std::string* const synonym = find_synonym(key, known)) return suggestion_of({*synonym});
 
-    // `timeout` in a cluster could be any of three settings, or the timeout of a route.
+    // Suggest the settings whose names contain the key, together with any matching topic. For example,
+    // `timeout` in a cluster could mean any of the cluster's *_timeout settings, or the timeout of a route.
     const auto longer = settings_where(known, [&](const std::string& name) { return has_words(name, key); });
     if (topic != nullptr) return (longer.empty() ? "" : suggestion_of(longer)) + "; " + advice_of(*topic);
     if (!longer.empty()) return suggestion_of(longer);

@@ -9,8 +9,8 @@
 namespace outrider::config {
 namespace {
 
-// A value below this length is concealed only between quotes, because it would also match ordinary words and
-// numbers.
+// A value that is shorter than this is concealed only between quotes. Elsewhere it would also match ordinary
+// words and numbers.
 constexpr std::size_t kBareValueMin = 4;
 
 // A value above this length is unlikely to match by accident, so it is concealed even in the middle of a
@@ -21,8 +21,8 @@ bool is_word_byte(std::string_view text, std::size_t at) {
     return at < text.size() && (ascii_digit(text[at]) || ascii_letter(text[at]));
 }
 
-// Returns how many bytes at text[at] reveal `value` and must be concealed, or 0. With `in_word`, a match in
-// the middle of a word always counts.
+// Returns how many bytes, starting at text[at], reveal `value` and must be concealed. Returns 0 if none do.
+// If `in_word` is true, a match need not be a whole word.
 std::size_t matched_length(std::string_view text, std::size_t at, std::string_view value, bool in_word) {
     std::size_t length = 0;
     while (length < value.size() && at + length < text.size() &&
@@ -56,8 +56,8 @@ bool occurs_inside_word(std::string_view text, std::string_view value) {
     return false;
 }
 
-// Replaces each single-quoted string of more than one byte with '...'. An apostrophe, as in "node's", does
-// not open a quotation, but it would close one.
+// Replaces each single-quoted string of more than one byte with '...'. An apostrophe, as in "node's", is
+// never taken for an opening quote. Inside a quoted string, however, it is taken for the closing quote.
 std::string without_quotations(std::string_view text) {
     std::string out;
     for (std::size_t at = 0; at < text.size(); ++at) {
@@ -136,8 +136,8 @@ void Variables::conceal(Diagnostic& diagnostic) const {
 
     const std::string written = in_quotes(found->second.written);
     const std::string& text = found->second.text;
-    // If the value has an apostrophe, there is no telling where its quotation ends, so replace the whole
-    // message.
+    // If the value contains an apostrophe, the end of the quoted value cannot be found in the message.
+    // Replace the whole message in that case.
     if (text.find('\'') != std::string::npos) {
         reason = written + " is invalid after its variables are expanded; check the environment";
         return;

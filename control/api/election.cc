@@ -63,8 +63,8 @@ store::TxnRequest withdraw(const Candidate& candidate, Entered entered) {
     erase.success = {{store::DeleteRequest{.range = {candidate.key(), {}}}}};
     if (entered.created == entered.written) return erase;
 
-    // An earlier call with the same lease created the key. Keep the key if it is first in line, because that
-    // call may then hold the lock.
+    // The key was created by an earlier call with the same lease. If no other candidate's key is older, that
+    // earlier call may hold the lock, so the key must be kept.
     store::Compare first_in_line = create_revision_equals({}, {entered.created.value - 1});
     first_in_line.range = election_range(candidate.name);
     first_in_line.result = store::Compare::Result::kGreater;

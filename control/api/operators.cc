@@ -28,8 +28,8 @@ struct NeedsOperator {
         }
         return belongs_to && !belongs_to(service_of(range, prefixes));
     }
-    // A service may not attach its key to another service's lease. Renewing a lease requires access to all of
-    // its keys, so the lease's owner could then no longer renew it.
+    // A service may not attach its key to another service's lease. Renewing a lease requires access to all
+    // keys of that lease, so one foreign key would prevent the owner from renewing it.
     bool check_key_and_lease(const std::string& key, store::LeaseId lease) const {
         return (*this)(key) || (belongs_to && (*this)(lease));
     }
@@ -43,11 +43,12 @@ struct NeedsOperator {
     bool operator()(const store::TxnRequest& txn) const { return any(txn.success) || any(txn.failure); }
     bool operator()(store::LeaseId id) const { return leases.find(id) != nullptr && any(leases.keys(id)); }
     bool operator()(const store::LeaseRevokeRequest& revoke) const { return (*this)(revoke.id); }
-    // Renewals need access to the lease's keys too. For example, a canary phase ends when the lease of the
-    // operator's command expires, and another caller could otherwise keep that phase running.
+    // Renewing a lease also requires access to the lease's keys. For example, a canary phase depends on a
+    // lease that the operator's rollout command renews. If any caller could renew that lease, the caller
+    // could keep the canary phase running after the command has died.
     bool operator()(const LeaseKeepAlive& keep) const { return (*this)(keep.id); }
-    // Services may not list leases. Any caller that knows the id of a lease without keys may use or revoke
-    // that lease, so the ids must stay secret.
+    // Services may not list leases, because lease IDs must stay secret. If a lease has no keys, any caller
+    // that knows its ID can use or revoke it.
     bool operator()(const LeaseLeases&) const { return belongs_to != nullptr; }
     // A new request type needs an operator until it is listed below.
     template <typename T>

@@ -25,8 +25,8 @@ Shares::Charges Shares::charges_of(const store::Command& command) const {
 }
 
 bool Shares::reserve(const Charges& charges, store::Store& store) {
-    // Normally only the newest values count against a service's share, because compaction keeps old revisions
-    // small. While the store is full, the old revisions count too.
+    // Normally only the newest values count against a service's share, because compaction limits the space
+    // that old revisions use. While the store is full, the old revisions count too.
     const bool full = store.bytes() >= options_.store_bytes_max;
     for (const auto& [service, bytes] : charges) {
         std::uint64_t total = bytes + in_flight_[service];

@@ -31,8 +31,8 @@ bool is_refusal(const AttemptEnd& end, store::Status status) {
     return end.text == api::problem_of(status).text;
 }
 
-// Decides what follows when a write in a client session is refused, and the refusal is no reason to try
-// another endpoint.
+// Decides how to proceed after a write in a client session was refused. The caller has already handled the
+// refusals that call for trying another endpoint.
 AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied) {
     if (is_refusal(end, store::Status::kSessionResponseGone)) return AttemptDecision::kUnknown;
 
@@ -41,8 +41,9 @@ AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied
                       is_refusal(end, store::Status::kSessionStale) || end.text == api::kSequenceReused.text;
     if (lost) return maybe_applied ? AttemptDecision::kUnknown : AttemptDecision::kNewSession;
 
-    // A refusal from a full store or from a proxy (code 0) does not go through the Raft log. It therefore
-    // says nothing about an earlier attempt of the same write, which may still take effect.
+    // The session detects a repeated write only when the write goes through the Raft log. A write that is
+    // refused by a full store or by a proxy (code 0) never gets that far. Such a refusal therefore says
+    // nothing about an earlier attempt of the same write, which may still take effect.
     const bool session_not_checked = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
     return maybe_applied && session_not_checked ? AttemptDecision::kUnknown : AttemptDecision::kDeliver;
 }

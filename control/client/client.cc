@@ -375,8 +375,9 @@ void Client::on_status(std::size_t endpoint, const Reply<v3::StatusResponse>& re
 
 // ---- the session ----
 
-// The session is free as soon as a write has ended, even with an unknown outcome. Once the next write is
-// applied, its higher sequence number keeps delayed duplicates of the earlier write from taking effect.
+// Starts the oldest waiting write. It can use the session as soon as the previous write has ended, even if
+// that write's outcome is unknown. The new write has a higher sequence number, so once it is applied, a
+// delayed copy of the previous write can no longer take effect.
 void Client::start_next_write() {
     if (writes_.empty()) return;
     PendingCall& write = *calls_.at(*writes_.begin());
@@ -417,8 +418,8 @@ void Client::on_session_opened(RawReply raw) {
             raw.reason;
         raw.reason_names_endpoint = false;
     }
-    // Fail only the writes that are waiting for a session. A write that is still in flight in a closed
-    // session gets its own result.
+    // Fail only the writes that are waiting for a session. Another write may still be in flight in an earlier
+    // session that has since been closed. That write ends when its own attempts end.
     for (const CallId id : std::set<CallId>(writes_)) {
         if (!calls_.at(id)->awaits_session()) continue;
         writes_.erase(id);

@@ -65,8 +65,8 @@ bool ClusterChoice::on_response(std::size_t endpoint, std::uint64_t cluster_id, 
     if (endpoints_.size() == 1 || cluster_id == 0) return true;
 
     // If the endpoint refuses status calls, a survey cannot learn its cluster ID, so adopt the ID in this
-    // response. Otherwise the client would discard the response, and the outcome of its first write would
-    // always be unknown.
+    // response. Otherwise the client would discard its first response from the endpoint. If that were the
+    // response to a write, the write's outcome would be unknown.
     if (followed_ == 0 && endpoints_[endpoint].refused && !ids_differ()) followed_ = cluster_id;
 
     const bool accepted = cluster_id == followed_;

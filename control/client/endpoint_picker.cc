@@ -30,7 +30,8 @@ EndpointPicker::Pick EndpointPicker::pick(Instant now, const EndpointSet& tried)
     const bool all_tried = !ready && !soonest;
     if (all_tried) ready = find_ready(/*include_tried=*/true);
     const std::size_t chosen = ready ? *ready : *soonest;
-    // The current endpoint changes only when it is in backoff, not when a single request fails over.
+    // Change the current endpoint only if it is in backoff. Do not change it just because one request has
+    // already tried it and is moving on to another endpoint.
     if (ready && in_backoff(first_usable(), now)) current_ = chosen;
     return {chosen, endpoints_[chosen].not_before};
 }

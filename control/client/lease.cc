@@ -9,7 +9,7 @@ namespace {
 
 constexpr Duration kRenewalTimeoutMin = std::chrono::milliseconds(500);
 
-// This is etcd's highest TTL. It also fits a Duration.
+// This is the highest TTL that etcd allows. It is also small enough not to overflow a Duration.
 constexpr std::int64_t kTtlSecondsMax = 9'000'000'000;
 
 Duration ttl_from_seconds(std::int64_t count) {

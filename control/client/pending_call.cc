@@ -78,8 +78,8 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
     if (endpoint_at_fault(end)) client_.picker_.failed(endpoint_, now);
     if (end.kind == AttemptEnd::Kind::kResponded && !endpoint_at_fault(end))
         client_.picker_.succeeded(endpoint_);
-    // Calls to one specific endpoint, such as the status calls of a survey (cluster_choice.h), do not count
-    // as denied access. An etcd may refuse status calls and still serve all other calls.
+    // Record denied access only if the call was free to use any endpoint. This excludes the status calls of a
+    // survey (cluster_choice.h), because an etcd may refuse status calls and still serve all other calls.
     if (denies_access(end) && options_.endpoint == kAnyEndpoint) client_.was_denied_ = true;
 
     const AttemptDecision decision = decide(end, effect_, maybe_applied_);
@@ -140,8 +140,9 @@ void Client::PendingCall::deliver(const AttemptEnd& end, std::string reason) {
     client_.finish(*this, std::move(reply));
 }
 
-// Keeps the most informative reason of all attempts: a refusal, then a timeout, then a failure to connect.
-// For a call with an unknown outcome, the reason says why it is unknown.
+// Records why an attempt failed, unless an earlier attempt has a more informative reason. A refusal is the
+// most informative, followed by a timeout, and then a failure to connect. Once the call's outcome is unknown,
+// only an attempt that may have taken effect can replace the reason.
 void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& reason, Instant now) {
     const bool not_applied = without_effect(end) || effect_ == Effect::kRead;
     ReasonRank rank = ReasonRank::kTimeout;
@@ -170,10 +171,11 @@ bool Client::PendingCall::tried_every_usable_endpoint() const {
     return true;
 }
 
-// Returns true if the call should give up after a refusal. This requires that all endpoints were tried, and
-// that either the secret was refused or the deadline is too close for a retry, judging by how long the last
-// refusal took. If a retried write ran into the deadline, its outcome would be unknown instead of a
-// definite failure.
+// Returns true if the call should give up after a refusal. The call gives up only after it has tried every
+// usable endpoint, and only in two cases:
+//   * The secret was refused.
+//   * The time left is less than twice the time that the last refusal took. A retry might then run into the
+//     deadline, which would turn a write's definite failure into an unknown outcome.
 bool Client::PendingCall::refusal_is_final(Instant now) const {
     return refusal_latency_ && tried_every_usable_endpoint() &&
            (deadline_ - now < 2 * *refusal_latency_ || best_reason_is_secret_);
@@ -303,9 +305,9 @@ void Client::PendingCall::on_deadline() {
     end_failed();
 }
 
-// Moves the call to another endpoint. A write that cannot safely be repeated waits until its deadline
-// instead. If every endpoint has been tried, the attempt gets more time, because a node without a leader
-// takes a while to respond with that error.
+// Moves the call to another endpoint. A write that cannot safely be repeated keeps waiting until its deadline
+// instead. If every endpoint has been tried, the current attempt gets more time, because a node without a
+// leader takes a while to send its "no leader" error.
 void Client::PendingCall::on_attempt_timeout(Instant now) {
     // After a pause of the process, the deadline may have passed too.
     if (now >= deadline_) {

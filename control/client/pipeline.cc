@@ -40,8 +40,8 @@ bool Pipeline::on_response_complete() {
 
 void Pipeline::on_pipeline_end(EndReason why) {
     at_fault_ = !connected() || (keep_alive_ && !in_flight_.empty()) || why == EndReason::kUnexpectedData;
-    // Without keep-alive the peer has announced the close, so it ignores later requests (RFC 9112 section
-    // 9.6). Those requests can safely be sent again.
+    // If the last response turned off keep-alive, the peer announced that it would close the connection. Such
+    // a peer ignores later requests (RFC 9112 section 9.6), so those requests can safely be sent again.
     for (const Id id : std::exchange(in_flight_, {})) {
         if (keep_alive_) {
             fail_request(id);

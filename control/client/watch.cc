@@ -110,8 +110,8 @@ void Watch::open_stream() {
                          });
 }
 
-// Waits until the client has a usable endpoint. The client delays every call until then, so this makes a
-// cheap status call and continues when that call ends.
+// Waits until the client has a usable endpoint. The client delays every call until it has such an endpoint.
+// So this function waits by making a cheap status call, and continues when that call ends.
 void Watch::await_endpoint() {
     call_ = client_.call(v3::StatusRequest(), {.timeout = options_.check_timeout},
                          [this](const Reply<v3::StatusResponse>& reply) {

@@ -237,7 +237,8 @@ Result<void> WatchCursor::take_events(const v3::WatchResponse& message, const De
         pending_.push_back(event);
     }
 
-    // The last revision of a fragment may continue in the next message, so its events stay pending.
+    // If the message is a fragment, the next message may have more events with the same revision as the last
+    // event. Keep the events of that revision pending until they are complete.
     std::size_t complete = pending_.size();
     if (message.fragment() && complete != 0) {
         const std::int64_t incomplete_revision = pending_.back().kv().mod_revision();

@@ -27,8 +27,8 @@ bool refuses_secret(const v3::Refusal& refusal) {
     // In etcd's protocol, the field `error` identifies the error, and `message` explains it.
     const bool bad_token =
         refusal.error() == api::kTokenMissing.text || refusal.error() == api::kTokenWrong.text;
-    // An etcd sends the same two errors, but they then concern a user's credentials, not the secret. etcd can
-    // be recognized by its `message`, which only repeats `error`.
+    // A real etcd also sends these two errors, but it means a user's credentials, not Outrider's secret. An
+    // error from etcd is recognizable, because its `message` only repeats `error`.
     const bool from_etcd = refusal.message() == refusal.error();
     return bad_token && !from_etcd;
 }
@@ -63,8 +63,8 @@ v3::Refusal refusal_from(int http_status, std::string_view body) {
 
     refusal.Clear();
     refusal.set_message("the endpoint responded with HTTP status " + std::to_string(http_status));
-    // A TLS listener of outrider sends this body to a client that speaks plain text. The match only adds a
-    // hint to the message.
+    // Outrider's TLS listeners send this body to a client that speaks plain text. Recognizing the body only
+    // adds a hint to the message, and does not change how the refusal is handled.
     if (body.starts_with(tls::kPlainTextRefusal))
         refusal.mutable_message()->append(": the endpoint expects TLS");
     return refusal;

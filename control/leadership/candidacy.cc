@@ -29,8 +29,8 @@ void Candidacy::set_may_campaign(bool may_campaign, Instant now) {
     if (may_campaign == may_campaign_) return;
     may_campaign_ = may_campaign;
     // If another member is known as the leader, do not abort a round in progress. A candidate counts as the
-    // leader as soon as its proposal is heard, so two candidates that heard each other would otherwise both
-    // abort their rounds.
+    // leader as soon as its proposal is heard, and knowing a leader can make `may_campaign` false. Without
+    // this exception, two candidates that heard each other's proposals would both abort their rounds.
     if (own_term_ || (!may_campaign && leader(now))) return;
     if (!may_campaign) abort_round();
     schedule_round(0ms, kCampaignJitter);

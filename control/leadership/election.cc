@@ -96,8 +96,9 @@ void Election::on_time(Instant now, WallTime wall) {
     if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
-    // Resend the round's request, unless a member has promised a higher ballot to another candidate. Such a
-    // round is aborted if the remaining members have not given it a majority by now.
+    // When the resend interval has passed, send the round's request again. But if a member has reported that
+    // it promised a higher ballot to another candidate, abort the round instead. Until now, the round could
+    // still have reached a majority without that member.
     if (round_ && now >= round_->resend_at) {
         if (round_->outbid) {
             abort_round();
@@ -143,9 +144,9 @@ const std::string& Election::disagreement() const {
 void Election::vote(const Message& message) {
     const bool prepare = message.kind == Kind::kPrepare;
     if (!votes(now_)) {
-        // This member cannot vote yet, but it still replies with its wall time. A new token needs a
-        // majority of clocks that agree (hybrid_clock.h), so this clock may be needed if a voting member's
-        // clock is wrong.
+        // This member cannot vote yet, but it still replies with its wall time. To choose a new token, the
+        // candidate waits for a majority of the clocks to agree (hybrid_clock.h). If a voting member's clock
+        // is wrong, this member's clock may be needed for that majority.
         if (prepare) reply(message, make_message(Kind::kHello, message.ballot));
         return;
     }
@@ -159,8 +160,8 @@ void Election::vote(const Message& message) {
     const bool is_stale = message.ballot < promised_ || (prepare ? reused : token_too_low);
     if (held_by_other || is_stale) {
         Message refusal = make_message(Kind::kRefuse, message.ballot);
-        // If the ballot was reused, report a promise that is higher by one. The candidate starts over with a
-        // new ballot only when it sees a promise above its own ballot.
+        // If the ballot was reused, claim to have promised the next higher ballot. The candidate starts over
+        // with a new ballot only if the promised ballot in a refusal is higher than its own.
         refusal.promised = promised_ + (reused ? 1 : 0);
         refusal.token = tokens_.highest();
         reply(message, std::move(refusal));
@@ -186,9 +187,10 @@ void Election::vote(const Message& message) {
 // Gives another candidate time to finish its round, which would fail if this member sent a higher ballot.
 void Election::yield() {
     if (own_term_ || yields_until_) return;
-    // Allow the other candidate three round trips of a tenth of the lease each, plus a quarter of the lease
-    // to compare clocks. Do not wait longer: that candidate may be a leader that dies during a renewal, in
-    // which case the wait would outlast its lease and delay the next election.
+    // The wait is long enough for the other candidate to make three round trips of a tenth of the lease each,
+    // and to compare clocks for a quarter of the lease. It must not be longer, because the other candidate
+    // may be a leader that dies during a renewal. That leader's lease has about two thirds left, so a longer
+    // wait would delay the next election.
     yields_until_ = now_ + settings_.lease * 2 / 3;
     if (round_) {
         abort_round();
@@ -201,9 +203,10 @@ void Election::yield() {
 // majority has promised its ballot.
 void Election::note_proposal(const Message& message) {
     tokens_.observe(message.token);
-    // Ignore this Propose if one with the same or a higher ballot was heard within the last lease. An older
-    // ballot is not compared, because ballots begin at zero again after a majority has restarted. Such a
-    // restart takes longer than a lease.
+    // Ignore this Propose if a Propose with the same or a higher ballot was heard within the last lease
+    // duration. A Propose that was heard earlier than that does not count, because ballots begin at zero
+    // again after a majority of the members has restarted. Restarted members wait for more than a lease
+    // before they vote.
     const bool recent = now_ < heard_at_ + settings_.lease;
     if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
     if (process_of(message) == released_.process && message.ballot <= released_.ballot) return;
@@ -286,8 +289,9 @@ void Election::send_request() {
         message.port = settings_.port;
     }
 
-    // While the round waits for the members' clocks to agree, ask all members again, because a faster reply
-    // measures a member's clock more precisely. Using `accepted` achieves that, since it is still empty.
+    // While the round waits for the members' clocks to agree, ask all members again, even those that have
+    // promised. A faster reply measures a member's clock more precisely. The bit mask `accepted` is still
+    // empty at that point, so using it skips no member.
     const std::uint32_t agreed =
         round_->proposed || round_->waits_until ? round_->accepted : round_->promised;
     for (std::size_t i = 0; i < settings_.members.size(); ++i) {
@@ -309,8 +313,8 @@ void Election::on_reply(const Message& message, std::uint32_t member) {
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
     const std::uint32_t bit = 1u << member;
     if (message.kind == Kind::kRefuse) {
-        // After the Propose, ignore refusals from members that did not promise. The majority that did promise
-        // may just be waiting for disk writes.
+        // After the Propose, ignore a refusal from a member that did not promise. The members that did
+        // promise form a majority, and their Accepts may only be delayed by disk writes.
         if (message.promised > ballot_ && (!round_->proposed || (round_->promised & bit) != 0))
             round_->outbid = true;
     } else if (message.kind == Kind::kAccept) {
@@ -381,7 +385,8 @@ void Election::own_term_ended(bool released) {
     round_.reset();
 }
 
-// A process that does not lead first waits for the known lease to end.
+// Schedules the next round. If this process is not the leader, the delay begins only after the known leader's
+// lease has ended.
 void Election::schedule_round(Duration delay_min, Duration delay_max) {
     const Instant from =
         own_term_

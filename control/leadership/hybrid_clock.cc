@@ -44,8 +44,9 @@ void MajorityClock::on_reply(std::size_t member, Token wall, Instant asked, Inst
     if (asked > now || known_is_tighter) return;
     known = offset;
 
-    // The doubt about the latest token (see doubt()) ends once the clocks agree, but only if they show that
-    // the token was high enough. A token that was too low stays in doubt.
+    // The latest token is in doubt if it was chosen while the clocks did not agree (see doubt()). Clear the
+    // doubt if the clocks now agree and show that the token was high enough. A token that was too low stays
+    // in doubt.
     const bool high_enough =
         majority_within(std::numeric_limits<std::int64_t>::min(), token_offset_ + tolerance_millis_);
     if (agreed() && high_enough) doubt_.clear();
@@ -77,8 +78,9 @@ void MajorityClock::on_proposed(Token token, Token wall, Instant now) {
     doubt_ = agreed() ? std::string() : describe(clock_offset(wall, now));
 }
 
-// Returns the highest offset that a majority has provably reached, or nullopt while too few
-// members have replied.
+// Returns the highest offset that a majority of the members' clocks are known to have at least. Returns
+// nullopt while too few members have replied. For example, if the lower bounds of three members' offsets are
+// 10, 20 and 90, the result is 20.
 std::optional<std::int64_t> MajorityClock::majority_offset() const {
     std::vector<std::int64_t> reached;
     for (const std::optional<Offset>& offset : offsets_)

@@ -47,8 +47,8 @@ std::optional<Leader> KeyElection::leader(Instant now) const {
 
 // ---- a round ----
 
-// Returns whether a response belongs to the round in progress. If this process's term has expired, that term
-// and its round end first, so the result is false.
+// Returns whether a response belongs to the round in progress. If this process's term has expired, this
+// function first ends the term and the round, and therefore returns false.
 bool KeyElection::expects(std::uint64_t round, Instant now) {
     now_ = now;
     if (own_term_ && now >= own_term_->until) end_own_term(/*released=*/false);
@@ -224,9 +224,10 @@ void KeyElection::win(Token token) {
 
 void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
-    // A failed kTake may still have taken effect, so keep the lease and let the next round find out. After
-    // any other failure, a candidate gives up its lease. Otherwise, if its renewals arrived but their
-    // responses were lost, it would hold the key `leader` without ever leading.
+    // If the failed request was the write of the key `leader` (kTake), it may still have taken effect. Keep
+    // the lease in that case, and let the next round read the key. After any other failure, a candidate gives
+    // up its lease. Otherwise its renewals might keep succeeding while their responses are lost, and the
+    // candidate would hold the key `leader` without ever acting as the leader.
     if (!own_term_ && step_ != Step::kTaking) drop_lease();
     back_off();
 }

@@ -203,8 +203,8 @@ void LeaseElection::on_watch_event(const LeaseRecord& record, Instant now) {
     if (step_ != Step::kNone && event_versions_.size() < 2) event_versions_.insert(record.version);
     if (record.version == record_.version) return;
 
-    // Confirm the event with a read first, so that a stale event cannot end this leadership or bring back a
-    // former leader.
+    // If this process leads, or the event looks outdated, read the Lease instead of trusting the event. A
+    // stale event must not end this process's term, or make a former leader appear to lead again.
     const bool old = record.token < recorded_token_ || (record_.released && record.token == recorded_token_);
     if (own_term_ || (old && !record.uid.empty())) {
         must_read_ = true;
@@ -216,7 +216,7 @@ void LeaseElection::on_watch_event(const LeaseRecord& record, Instant now) {
 }
 
 void LeaseElection::refresh(Instant now) {
-    // A request in flight, or a read that is already planned, is soon enough.
+    // No additional read is needed if a request is already in flight, or a read is already planned.
     if (step_ != Step::kNone || must_read_) return;
     must_read_ = true;
     next_round_at_ = now;

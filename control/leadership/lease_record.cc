@@ -39,8 +39,8 @@ bool is_within_depth(const LeaseJson& value, int depth) {
            });
 }
 
-// Truncates a long string instead of dropping it. Otherwise a Lease whose holder has a long identity would
-// appear to have no holder.
+// Returns the string under `key`. A long string is truncated rather than ignored, because a Lease whose
+// holder has a long identity would otherwise appear to have no holder.
 std::string lease_text(const LeaseJson& object, const char* key) {
     return json::printable_text_of(json::at(object, key), kLeaseTextMax);
 }

@@ -24,8 +24,8 @@ constexpr Duration kKillWaitMax = std::chrono::seconds(5);
 // The interval between probes while the port is in use.
 constexpr Duration kProbeAgainAfter = std::chrono::seconds(1);
 
-// If a health check fails and the wrapper has been silent for this long, blame the wrapper. It has probably
-// died, which also kills its program.
+// If a health check fails and the wrapper has been silent for this long, report the wrapper as the cause. The
+// wrapper has probably died, and its program is killed when that happens.
 constexpr Duration kWrapperSuspectAfter = 5 * kReportInterval;
 constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
 
@@ -63,9 +63,10 @@ WrapperOrder ColdStandby::on_report(const WrapperReport& report, const OwnTerm& 
     update_sighting(idle_, report.wrapper, idle);
     update_sighting(stray_, report.wrapper, report.running && !own);
     if (!report.leaving) count_wrappers(report.wrapper);
-    // Forget a failed start when the wrapper shuts down cleanly. That usually means that a deploy is
-    // replacing the wrapper, and the deploy waits for this member to become ready. A wrapper that crashes
-    // sends no such report, so the member stays unready if the new release crashes.
+    // A failed start makes this member unready. Forget the failure when the wrapper shuts down cleanly,
+    // because that usually means that a deploy is replacing the wrapper and will wait for this member to
+    // become ready. A wrapper that crashes sends no such report, so the member stays unready if the new
+    // release crashes.
     if (report.leaving && !report.running) start_failed_ = false;
 
     if (own) return on_own_report(report);
@@ -108,8 +109,8 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
 
     if (program.token != own_term_.token) return {};
     // The program must stop, but the wrapper has not confirmed that it got the order to start. Do not extend
-    // the wrapper's lease. The wait then ends when the wrapper confirms that it will never start the program,
-    // or when the lease runs out.
+    // the wrapper's lease in this case. This member then considers the program gone as soon as the wrapper
+    // confirms that it will never start the program, or the wrapper's lease runs out.
     if (program.stopping && !has_order)
         return {.action = WrapperOrder::Action::kStop, .token = program.token};
     program.granted_until = std::max(program.granted_until, own_term_.until);
@@ -179,8 +180,8 @@ void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
 }
 
 // Forgets this member's failed start once another member has led for long enough to show that the program
-// works. A short term shows nothing, because a leader whose program never becomes healthy still leads until
-// its start timeout.
+// works. A short term does not show that, because even a member whose program never becomes healthy remains
+// the leader until its start timeout expires.
 void ColdStandby::on_other_term(Duration lasted) {
     if (lasted >= std::max(kForgivenAfter, start_timeout_ + stop_timeout_ + lease_)) start_failed_ = false;
 }
@@ -207,8 +208,9 @@ void ColdStandby::end_program() {
     program_.reset();
 }
 
-// Returns the time by which the program has certainly exited. The wrapper kills the program before its lease
-// ends. The drift allowance, for which the other members also wait, gives the killed program time to exit.
+// Returns the time by which the program has certainly exited. The wrapper kills the program before the
+// wrapper's lease ends. Adding the allowance for clock drift gives the killed program time to exit. The other
+// members wait for the same allowance.
 Instant ColdStandby::gone_at() const {
     return program_->granted_until + drift(lease_);
 }

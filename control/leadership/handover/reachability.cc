@@ -106,15 +106,15 @@ std::vector<std::string> Reachability::probe_targets(const Elections& elections,
     return out;
 }
 
-// Rebuilds status_. Successful probes are listed only while a member is unreachable or has stepped down.
-// This keeps the status stable, which matters with backend = "control", where each change is a write to
-// the control plane.
+// Rebuilds status_, which this member publishes. It lists successful probes only while some member is
+// unreachable or has stepped down. The status therefore rarely changes. That matters with backend =
+// "control", where each change costs a write to the control plane.
 void Reachability::compose_status(const Elections& elections, const MemberStatuses& others) {
     ReachStatus out;
     out.ineligible = status_.ineligible;
     for (const std::string& leader : elections.leaders) {
-        // Do not report a leader that refuses this member's secret. This sidecar may belong to another
-        // service, and must not be able to depose that leader.
+        // Do not report a leader as unreachable if it only refuses this member's secret. This sidecar may
+        // belong to another service, and must not be able to make that leader step down.
         if (links_[leader].lost && last_outcome_is(leader, Outcome::kFailed)) out.unreachable.insert(leader);
     }
     for (const std::string& reporter : reporters_)
@@ -150,8 +150,9 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
             return Problem{Problem::Kind::kRefused, leader, unready};
 
         // Distinguish an unreachable leader from a dead one. The leader is alive if this member still hears
-        // its renewals, or if its status lists this member as a reporter. It can only have added that entry
-        // after a whole lease of failed probes.
+        // its renewals. The leader is also alive if its status lists this member as a reporter. This member
+        // becomes a reporter only after a whole lease of failed probes, so the leader must have updated its
+        // status after the probes began to fail.
         const auto status = others.find(leader);
         const bool acknowledged =
             status != others.end() && status->second.reach.reporters.contains(settings_.self);
@@ -209,8 +210,8 @@ std::optional<std::string> Reachability::find_successor(const MemberStatuses& ot
     return best;
 }
 
-// A member that has stepped down takes partitions again once another member reaches it, or if no other member
-// may lead.
+// Returns whether this member, which has stepped down, may lead partitions again. It may do so once its
+// backoff has passed and another member reaches it. It may also do so if no other member is eligible to lead.
 bool Reachability::may_return(const MemberStatuses& others, Instant now) const {
     bool reached = false;
     bool needed = true;

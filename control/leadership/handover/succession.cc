@@ -94,10 +94,12 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
 
 void Succession::lead(const Input& input, Instant now, Decision& out) {
     const Position last = reported_.highest;
-    // Record the leader's position, from which the position required of a successor is derived. If health
-    // checks carry no position, require none, because a follower could not prove that it is keeping up.
-    // During a handover, do not raise the requirement. If the handover ended before any member had caught up,
-    // no member could campaign afterward.
+    // Record the leader's position. It determines the minimum position that a member needs in order to
+    // campaign. There are two exceptions:
+    //   * If health checks carry no position, no minimum is set, because a follower could not prove that it
+    //     is keeping up.
+    //   * During a handover, the minimum is not raised. Otherwise, if the handover ended before any member
+    //     had caught up, no member could campaign afterward.
     if (!input.handover || heard_.leader != term_)
         on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
@@ -124,8 +126,9 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
 }
 
 void Succession::handover(const Input& input, Instant now, Decision& out) {
-    // If an unhealthy service has finished a write since the handover began, it is still alive and its
-    // replicas can catch up. Otherwise the handover is urgent.
+    // A handover for an unhealthy service is urgent, unless that service has finished a write since the
+    // handover began. Such a write shows that the service is still alive, so the other replicas can still
+    // catch up with it.
     const bool stands_still = input.handover == Handover::kUnhealthy && handover_from_ == reported_.highest;
     const bool urgent = input.handover == Handover::kUrgent || stands_still;
     const Duration wait =
@@ -198,8 +201,9 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
 }
 
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
-    // The time for comparing positions runs only while this member hears a majority. It starts again after a
-    // network partition, so that the members on the other side have time to publish their positions.
+    // Before they campaign, the members wait a short time to compare their positions. This wait is measured
+    // from vacant_since_, and runs only while this member hears from a majority. After a network partition
+    // the wait starts again, so that the members on the other side have time to publish their positions.
     const bool connected = hears_majority(input);
     vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
     for (const auto& [name, status] : input.others) {
@@ -226,8 +230,9 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     };
     if (position_ >= heard_.last &&
         (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
-        // Backdate the vacancy to mark the wait for other positions as over. Otherwise the wait would restart
-        // when the former leader sees a proposal and withdraws its status.
+        // Move vacant_since_ into the past, so that the wait for the other members' positions counts as over.
+        // The former leader withdraws its paused status when it sees a proposal, which makes the condition
+        // above false. Without this change, this member would then have to wait after all.
         vacant_since_ = now - settings_.lease;
         out.may_campaign = true;
         return;
@@ -296,9 +301,10 @@ void Succession::on_checked(std::optional<Position> position, Instant now) {
     // Some services report no position in health checks. For those, use the latest position from any
     // other response.
     position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
-    // If the service lost writes during this member's term, it may since have made new writes on top of the
-    // old data. Those carry the newest token, so they would outrank the replicas that still have the lost
-    // writes. Prevent that by using the token of the highest position before the loss.
+    // If the service lost writes during this member's term, it may have made new writes since then. The
+    // positions of those new writes carry the newest token, so this member would appear to be ahead of the
+    // replicas that still have the lost writes. To prevent that, replace the token with the token of the
+    // highest position before the loss.
     if (reported_.fell_to && position_ && position_->token == term_)
         position_->token = reported_.highest.token;
 

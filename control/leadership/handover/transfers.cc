@@ -14,11 +14,12 @@ using namespace std::chrono_literals;
 // become healthy needs time to publish its status.
 constexpr Duration kStatusGrace = 500ms;
 
-// The same grace period for a Kubernetes Lease, where the leader's request and a member's response each take
-// a write to the API server.
+// This replaces kStatusGrace with a Kubernetes Lease. It is longer, because the leader's request for a
+// successor and a member's response each need a write to the API server.
 constexpr Duration kVolunteerGrace = 2s;
 
-// The leader delays its release at most this long for a member that does not acknowledge the successor.
+// Before the leader releases its lease, it waits for the other members to acknowledge the status that names
+// the successor. It waits at most this long.
 constexpr Duration kAnnounceMax = 250ms;
 
 // A command fails after this time if the leader accepts its transfer and no result follows.
@@ -30,8 +31,8 @@ constexpr Duration kStepDownBackoffMin = 5s;
 constexpr Duration kStepDownBackoffMax = 5min;
 
 // With a Kubernetes Lease, a failed member (one that received /health/fail) campaigns only after the group
-// has had no leader for this long. Any other member would take the Lease much sooner. The default `hold` is
-// long enough for requests to outlast this wait.
+// has had no leader for this long. Any other member would take the Lease much sooner. Requests do not fail
+// during this wait, because the default of the `hold` setting is long enough to cover it.
 constexpr Duration kLastResortWait = 1s;
 
 // A member whose idempotency key store is failing delays its campaign by this time. It thus campaigns after
@@ -242,8 +243,8 @@ void Transfers::respond(const Input& input, Instant now, Decision& out) {
     if (reply_ && reply_->stage == Stage::kOffered) decide_offer(input, now, out);
 
     if (announced_) return;
-    // Instant::max() means that the reply has not been published yet. In that case `delivered` still refers
-    // to the previous status, so it is ignored until the next step.
+    // If announce_until_ is Instant::max(), the status with the reply has not been published yet.
+    // `input.delivered` then still refers to the previous status, so it is ignored until the next step.
     if (announce_until_ == Instant::max()) {
         announce_until_ = now + kAnnounceMax;
     } else {
@@ -345,8 +346,9 @@ std::optional<TransferRequest> Transfers::accepted() const {
 
 // ---- every member ----
 
-// Updates awaited_ from the statuses. Each member remembers the target, because the former leader's status
-// may disappear before the election ends.
+// Learns the target of a transfer from the members' statuses, and stores the transfer in awaited_. Each
+// member has to remember the target itself, because the former leader's status may disappear before the
+// election ends.
 void Transfers::learn_successor(const Input& input, Instant now, Decision& out) {
     const auto set_target = [&](const TransferRequest& request) {
         awaited_ = request.to.empty() ? std::nullopt : std::optional(request);
@@ -392,8 +394,9 @@ void Transfers::learn_successor(const Input& input, Instant now, Decision& out) 
 // because this member has received /health/fail.
 bool Transfers::delays_campaign(const Input& input, Instant now) {
     if (awaited_ && awaited_->to != self_ && may_lead(awaited_->to, input)) {
-        // A leader that stepped down because it was unreachable waits twice as long. If the target is missing
-        // writes, this lets a third member win first.
+        // A leader that stepped down because it was unreachable waits twice as long as the other members. If
+        // the target cannot campaign because it is missing writes, a third member then wins before the
+        // unreachable member does.
         const Duration wait = (awaited_->leader == stepped_down_ ? 2 : 1) * reply_time(lease_);
         if (!awaited_since_ || !deadline_passed(*awaited_since_ + wait, now)) return true;
     }
@@ -405,7 +408,8 @@ bool Transfers::delays_campaign(const Input& input, Instant now) {
     return !(vacant_since_ && deadline_passed(*vacant_since_ + wait, now));
 }
 
-// Returns true if this member must not campaign yet, because its store fails and another member's may work.
+// Returns true if this member must not campaign yet, because its key store is failing and another member may
+// have a working key store.
 bool Transfers::gives_head_start(const Input& input, Instant now) {
     const bool could_campaign = input.token == 0 && input.wants_to_lead;
     head_start_since_ = could_campaign ? std::optional(head_start_since_.value_or(now)) : std::nullopt;
@@ -414,8 +418,8 @@ bool Transfers::gives_head_start(const Input& input, Instant now) {
     const auto is_better = [](const auto& other) {
         return other.second.may_lead && !fails(other.second.store);
     };
-    // With a Kubernetes Lease (no statuses), hold back only while the group has no leader. Otherwise this
-    // member could not volunteer as the successor of a leader that is draining.
+    // With a Kubernetes Lease (no statuses), forbid campaigning only while the group has no leader. A member
+    // that may not campaign cannot volunteer as a successor either, and a draining leader needs a volunteer.
     const bool yields = input.has_statuses ? std::ranges::any_of(input.others, is_better) : could_campaign;
     return yields && !(head_start_since_ && deadline_passed(*head_start_since_ + kHeadStart, now));
 }
