@@ -100,7 +100,8 @@ std::optional<MemberStatus> status_from_json(std::string_view text) {
 
 std::string with_proof(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
                        std::string_view object) {
-    // The object's own fields follow the proof, without their opening brace.
+    // The proof is the record's first field. The fields of `object` follow it, so drop the opening brace of
+    // `object`.
     const bool has_fields = object.size() > std::string_view("{}").size();
     const std::string rest = has_fields ? fmt::format("\",{}", object.substr(1)) : "\"}";
     return fmt::format("{}{}{}", kBeforeProof, record_proof(secrets, key, lease, rest), rest);

@@ -79,8 +79,8 @@ std::string_view Conversation::on_packet(const Envelopes::Packet& packet) {
     if (!packet.dropped.empty()) return packet.dropped;
     ++packets_received_;
     if (packet.counter != packets_received_ || message_complete_) return "malformed";
-    // The peer learns this end's id from this end's Hello. Its packets must name that id after the Hello was
-    // sent, and cannot name it before.
+    // The peer learns this end's id from this end's Hello. After that Hello was sent, the peer's packets must
+    // name the id as their receiver. Before that, they must not name it.
     if (packet.named != hello_sent_) return "malformed";
 
     if (!process_) {

@@ -32,9 +32,9 @@ std::string own_ip_of(const Mesh::Settings& settings) {
     return own->ip();
 }
 
-// Returns the IP address from which this machine sends to `peer`, or an empty string without a route. The
-// machine's other addresses are of no use to that peer, and may belong to an unrelated host in the peer's
-// network.
+// Returns the IP address from which this machine sends to `peer`, or an empty string if there is no route to
+// `peer`. The machine's other addresses are of no use to that peer, and may belong to an unrelated host in
+// the peer's network.
 std::string source_towards(const uv::SocketAddress& peer) {
     const int fd = ::socket(peer.storage.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd < 0) return {};
@@ -185,7 +185,8 @@ std::vector<std::string> Mesh::addresses_of(std::string_view member) const {
 }
 
 // Sends a Notice (sessions.h), with a rate limit against amplification attacks. An attacker can replay a Ping
-// with a victim's address as the source, and the Notice that responds is larger than the Ping.
+// with a victim's address as the source, and the victim then receives a Notice, which is larger than the
+// Ping.
 void Mesh::send_notice(const uv::SocketAddress& to, std::string_view datagram) {
     if (loop_.now() - notices_since_ >= std::chrono::seconds(1)) {
         notices_since_ = loop_.now();
@@ -255,9 +256,9 @@ void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketA
               name, from.text(), member.last_ack_source);
 }
 
-// Warns if several datagrams in a row from a member cannot be decrypted. A few such datagrams are normal,
-// because a member tries each of its secrets. The warning is rate-limited, because an attacker can forge the
-// member's source address.
+// Warns if several consecutive datagrams from one member cannot be decrypted. A few such datagrams are
+// normal, because a member tries each of its secrets. The warning is rate-limited, because an attacker can
+// forge the member's source address.
 void Mesh::watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted) {
     constexpr unsigned kUndecryptedMin = 4;
     for (auto& [name, member] : members_) {

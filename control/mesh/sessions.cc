@@ -37,7 +37,8 @@ std::string Sessions::send(const std::string& to, std::string_view payload) {
         ++replaced_;
     }
     session.waiting.emplace_back(payload);
-    // The common secret is not known yet, so each Ping tries the next one.
+    // It is not known yet which secret the member shares with this process, so each Ping tries the next
+    // secret.
     session.secret = (session.secret + 1) % secrets_.size();
     return ping(session.secret);
 }
@@ -88,8 +89,9 @@ std::optional<std::string> Sessions::notice_for(std::size_t secret, const Opened
     return seal_next(secret, datagram.sender, Kind::kNotice, body + notice_);
 }
 
-// Accepts a Notice only if it echoes a newer counter of this process than the previous Notice did. A replayed
-// Notice would otherwise make its sender appear to be still running.
+// Accepts a Notice only if its echoed counter is higher than that of the previous Notice. The echoed counter
+// identifies the datagram that the Notice responds to. Without this check, a replayed Notice would make its
+// sender appear to be still running.
 Sessions::Received Sessions::on_notice(std::string_view body) {
     if (body.size() < kNumberSize) return {.dropped = "malformed"};
     const std::uint64_t counter = read_number(body.substr(0, kNumberSize));

@@ -14,8 +14,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The work at the end of an event loop iteration (a turn) may cause more such work. After this many passes,
-// the rest waits for the next turn.
+// A turn is one iteration of the event loop. The work that on_turn_end() does may create more work, so it
+// runs in several passes. After this many passes, the remaining work waits for the next turn.
 constexpr unsigned kTurnEndPassesMax = 16;
 
 store::Limits limits_of(const config::ControlSettings& settings) {
@@ -24,7 +24,7 @@ store::Limits limits_of(const config::ControlSettings& settings) {
     return limits;
 }
 
-// Sets the lowest bit so that the id is never 0, which marks a raft::Command that has no client.
+// Sets the lowest bit so that the id is never 0. The id 0 marks a raft::Command that has no client.
 std::uint64_t client_id_from(std::uint64_t seed) {
     return mix64(seed + 1) | 1;
 }
@@ -327,8 +327,8 @@ void Node::maybe_finish_bootstrap() {
 }
 
 // Stops this node if it has no data and a peer belongs to a running cluster with a different id. Most likely,
-// this node has lost its data, and the cluster's id differs from the one that the settings yield because the
-// cluster was restored from a backup or began with other members.
+// this node has lost its data, and has then derived a cluster id from its settings. The real id differs from
+// the derived one if the cluster was restored from a backup, or began with other members.
 void Node::on_other_cluster(raft::NodeId peer, const std::string& reason) {
     // A node that was restored from a backup keeps running. The peer may just belong to the old cluster that
     // the restore replaces.

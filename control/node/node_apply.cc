@@ -90,8 +90,8 @@ void Node::update_lease_clock(const store::Command& command, const store::Respon
     }
 }
 
-// Ends the requests that were sent to a leader of a term before `term`, and are still not applied. Their
-// outcome is unknown. Lease requests are retried instead.
+// Fails each request that is still not applied and was sent to the leader of a term before `term`. The
+// outcome of such a request is unknown. Lease requests are retried instead of failed.
 void Node::refuse_sent_before(raft::Term term) {
     for (const std::uint64_t sequence : requests_.sent_before(term)) {
         RequestTable::Entry* entry = requests_.find(sequence);
@@ -247,8 +247,8 @@ void Node::on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::S
     if (meta.index >= core_->log().configuration_index()) peers_->forget_others(*meta.configuration);
 
     // Fail the requests in flight with an unknown outcome, because the snapshot may or may not include them.
-    // Even a request's log index proves nothing, because another leader may have overwritten that entry. The
-    // argument is the next term, so that requests of the current term are included.
+    // Even if the snapshot covers a request's log index, another leader may have overwritten the entry at
+    // that index. Pass the next term, so that the requests of the current term fail too.
     refuse_sent_before(raft::Term{core_->term().value + 1});
     complete_reads();
     schedule_turn();

@@ -100,7 +100,7 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
 // Tells `from` that it was removed, if it is not a member. A removed node receives no more log entries, not
 // even the entry that removes it. The leader therefore responds to any Raft message from a non-member with a
 // MemberTell whose sequence is 0. The message includes the term, so that a newly added node can ignore a
-// stale leader that does not know about it.
+// stale leader that does not know about the addition.
 void Node::tell_if_removed(raft::NodeId from) {
     const bool is_committed = core_->log().configuration_index() <= core_->commit_index();
     if (!leads() || !is_committed || members().find(from) != nullptr) return;

@@ -131,7 +131,7 @@ void Node::unpark() {
     schedule_turn();
 }
 
-// Proposes all commands of this turn in one step of the core.
+// Proposes all commands of this event loop iteration in one step of the Raft core.
 void Node::begin_proposals() {
     if (proposals_.empty()) return;
     std::vector<Proposal> batch;
@@ -301,7 +301,7 @@ void Node::complete_read(const ReadItem& item) {
     requests_.take(item.sequence)->request->on_lease(seconds);
 }
 
-// Responds to a follower's lease request. Without `seconds` the follower must retry.
+// Responds to a follower's lease request. If `seconds` is empty, the follower must retry.
 void Node::send_lease_response(const ReadItem& item, std::optional<std::int64_t> seconds) {
     outgoing_.Clear();
     proto::LeaseTell& tell = *outgoing_.mutable_lease_tell();

@@ -33,9 +33,10 @@ std::string Readiness::missing_contact(const Contacts& contacts) const {
         if (voter.two_way) continue;
         if (voter.id == contacts.leader) return "waiting for a connection with the leader " + voter.name;
 
-        // This node has no connection to the voter. That delays readiness only if another node, a witness,
-        // can reach the voter or has not reported yet. Otherwise the voter is presumably down. A follower's
-        // witness is the leader, and a leader's witnesses are its connected followers.
+        // This node has no connection to the voter. Other nodes, the witnesses, report whether they can reach
+        // that voter. If this node is a follower, its witness is the leader. If it is the leader, its
+        // witnesses are the connected followers. This node stays unready if a witness can reach the voter, or
+        // has not reported yet. Otherwise the voter is presumably down, and does not delay readiness.
         for (const Contacts::Voter& witness : contacts.voters) {
             const bool is_witness = leads ? witness.two_way : witness.id == contacts.leader;
             if (!is_witness || witness.id == contacts.self) continue;

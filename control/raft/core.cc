@@ -13,8 +13,8 @@ namespace {
 
 // The random part of an election deadline is at most this many election timeouts.
 constexpr std::uint64_t kSpreadMax = 16;
-// After LeaderGone, a follower waits an extra 1/16 of an election timeout, because other voters may have
-// heard from the leader more recently.
+// After losing its connection to the leader (LeaderGone), a follower waits an extra 1/16 of an election
+// timeout, because other voters may have heard from the leader more recently.
 constexpr int kContactSkewDivisor = 16;
 // The follower then waits for a random time of up to 1/4 of an election timeout.
 constexpr int kLeaderGoneJitterDivisor = 4;
@@ -130,8 +130,8 @@ bool Core::check_term(const Message& message) {
     }
     if (message.term == hard_state_.term) return true;
 
-    // Tell a stale leader about the higher term. It might not find out otherwise, because this node may be
-    // unable to start an election.
+    // Tell a stale leader about the higher term. The leader might not learn of that term otherwise, because
+    // this node may be unable to start an election and send vote requests.
     if (from_leader) send(message.from, StaleTerm{});
     if (vote != nullptr)
         send(message.from, VoteResponse{.pre = false, .granted = false, .asked = message.term});

@@ -6,8 +6,8 @@
 //     requests would wait for the disk too.
 //   * A candidate extends its deadline by the time that its own vote took to persist.
 //   * Votes of the current term still count during the pre-vote for the next term (has_open_candidacy).
-//   * Each leaderless term spreads campaigns more widely. So candidates with fast disks do not keep raising
-//     the term before slow voters have responded.
+//   * After each term without a leader, a node draws its random election delay from a longer range. Campaigns
+//     become rarer, so candidates with fast disks do not keep raising the term before slow voters respond.
 #include <algorithm>
 
 #include "base/contains.h"
@@ -19,7 +19,8 @@ bool Core::has_recent_leader() const {
     return role_ == Role::kLeader || now_ < leader_heard_ + options_.election_timeout;
 }
 
-// Starts a pre-vote. With `transfer`, the leader has asked for the election, so the pre-vote is skipped.
+// Starts a pre-vote. If `transfer` is true, the leader has asked for the election, so the pre-vote is
+// skipped.
 void Core::campaign(bool transfer) {
     if (!may_campaign()) return;
 
@@ -39,16 +40,16 @@ void Core::campaign(bool transfer) {
 void Core::request_votes(bool pre, bool transfer) {
     role_ = pre ? Role::kPreCandidate : Role::kCandidate;
     if (!pre) {
-        // The node's own vote counts only after Persisted. Otherwise a sole voter could lead a term that it
-        // forgets in a crash.
+        // The node counts its own vote only once that vote is on disk (see the Persisted event). Otherwise a
+        // sole voter could lead a term that it forgets in a crash.
         pre_votes_.clear();
         votes_.clear();
         hard_state_ = {{hard_state_.term.value + 1}, id_};
     }
 
     reset_election_deadline();
-    // Retry the pre-vote soon, because a voter that heard from the leader more recently may refuse this one.
-    // Retrying a pre-vote is always safe.
+    // Retry the pre-vote soon, because it may be refused by a voter that heard from the leader more recently
+    // than this node did. Retrying a pre-vote is always safe.
     const Duration retry_delay = options_.election_timeout / 4;
     if (pre && leader_gone_) election_deadline_ = now_ + retry_delay + jitter(retry_delay);
 
@@ -72,10 +73,10 @@ void Core::count_votes() {
     }
 }
 
-// Returns whether votes of the current term can still elect this node. They can even after the candidate has
-// timed out and begun a pre-vote for the next term. This is safe because a pre-vote changes neither the
-// node's term nor its log, and no voter votes twice in a term. Any event that does change the term or the log
-// also discards the votes.
+// Returns whether votes of the current term can still elect this node. The votes stay valid even after the
+// candidate has timed out and begun a pre-vote for the next term. This is safe because a pre-vote changes
+// neither the node's term nor its log, and no voter votes twice in a term. Any event that does change the
+// term or the log also discards the votes.
 bool Core::has_open_candidacy() const {
     return role_ == Role::kCandidate || (role_ == Role::kPreCandidate && !votes_.empty());
 }

@@ -62,7 +62,8 @@ void Core::on_body(const Message& message, AppendRequest& request) {
     send_append_response(/*allow_partial=*/false);
 }
 
-// Appends the entries after `skip`. Matching entries are kept, because the request may be stale (3.5).
+// Appends the request's entries, except for the first `skip` ones. Entries that the log already has are left
+// in place. The request may be stale, so truncating the log could drop newer entries (thesis 3.5).
 void Core::append_entries(AppendRequest& request, std::size_t skip) {
     std::size_t i = skip;
     while (i < request.entries.size() && log_.matches(request.entries[i].index, request.entries[i].term)) {
@@ -84,8 +85,9 @@ void Core::append_entries(AppendRequest& request, std::size_t skip) {
     }
 }
 
-// Acknowledges the matching entries if all of them are durable. Otherwise the response waits for Persisted.
-// With `allow_partial`, a durable prefix is acknowledged too, provided that it reaches the commit index.
+// Acknowledges the matching entries if all of them are durable. Otherwise the response is sent later, when a
+// Persisted event reports the disk write. If `allow_partial` is true and only the first entries are durable,
+// those entries are acknowledged right away, provided that they reach the commit index.
 void Core::send_append_response(bool allow_partial) {
     if (leader_ == kNoNode || leader_ == id_) return;
     const LogIndex index = std::min(matched_, log_.durable_index());

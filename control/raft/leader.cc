@@ -107,10 +107,10 @@ void Core::send_chunk(Progress& peer) {
     send(peer.id(), SnapshotChunk{.meta = peer.snapshot()->meta, .offset = peer.snapshot()->offset});
 }
 
-// Sends a chunk again, after that chunk or its response was lost. If a resent chunk gets no response
-// either, the caller has probably deleted the snapshot's file, so the leader switches to a newer snapshot
-// if it has one. It does not switch sooner, because each switch restarts at offset 0, and a slow transfer
-// might never finish.
+// Sends a chunk again, after that chunk or its response was lost. If a resent chunk gets no response either,
+// the core's caller has probably deleted the snapshot's file. The leader then switches to a newer snapshot if
+// it has one. It does not switch sooner, because each switch restarts at offset 0, and a slow transfer might
+// never finish.
 void Core::resend_chunk(Progress& peer) {
     Progress::Transfer& transfer = *peer.snapshot();
     if (transfer.resent && transfer.meta.index < log_.snapshot().index) {
@@ -121,7 +121,8 @@ void Core::resend_chunk(Progress& peer) {
     send_chunk(peer);
 }
 
-// Starts a round of heartbeats. The responses also confirm the leadership for the reads that wait now.
+// Starts a round of heartbeats. The responses also confirm that this node still leads, which the waiting
+// reads need before they can complete.
 void Core::broadcast_heartbeat() {
     heartbeat_due_ = now_ + options_.heartbeat;
     ++round_;
@@ -167,7 +168,8 @@ void Core::maybe_commit() {
     start_read_round();
 }
 
-// Returns when a majority, including this leader, was last heard. Returns nothing for a sole voter.
+// Returns the time at which this leader last had contact with a majority, counting itself. Returns nothing
+// for a sole voter.
 std::optional<Instant> Core::quorum_contact() const {
     const auto number = [](Instant at) { return static_cast<std::uint64_t>(at.time_since_epoch().count()); };
     if (voter() && majority() == 1) return std::nullopt;

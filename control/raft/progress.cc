@@ -35,8 +35,8 @@ bool Progress::accepted(LogIndex match, LogIndex base) {
     next_ = std::max(next_, match_ + 1);
     free_inflight(match);
 
-    // Once the peer has reached `base`, it can catch up from log entries alone, even if a newer snapshot is
-    // in flight.
+    // `base` is the index just before the leader's first log entry. Once the peer has reached that index, it
+    // can catch up from log entries alone, even if a newer snapshot is in flight.
     const bool past_snapshot =
         state_ == State::kSnapshot && (match_ >= snapshot_->meta.index || match_ >= base);
     const bool starts_replicating = state_ == State::kProbe || past_snapshot;

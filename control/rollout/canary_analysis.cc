@@ -21,8 +21,8 @@ constexpr double kFarMore = 0.5;
 // Canaries count as starved of traffic if they get less than this share of the expected requests.
 constexpr double kStarved = 0.2;
 
-// A canary with few requests needs this many bad ones before it counts as worse than the
-// baseline (see kStreak).
+// If a canary has few requests, at least this many of them must be bad to extend its streak of worse results
+// (see kStreak).
 constexpr double kFailuresMin = 3;
 
 // The minimum number of requests for a meaningful baseline.
@@ -58,17 +58,17 @@ bool fails_far_more(const Tally& own, const Sample& other) {
            sample_of(own, kRejections).share() - other.share() >= kFarMore;
 }
 
-// Detects a redirect loop. A client that follows a normal redirect also gets a success, whereas in a loop the
-// successes disappear.
+// Detects a redirect loop. After a normal redirect, the client's next request succeeds. In a loop, nearly all
+// responses are redirects.
 bool only_redirects(const Tally& own, const Sample& other) {
     const double successes = 1 - sample_of(own, kRedirects).share();
     return own.requests >= CanaryAnalysis::kRequestsMin && 2 * own.redirects > own.requests &&
            1 - other.share() >= kStarved && successes < kStarved * (1 - other.share());
 }
 
-// Returns whether the sidecar has enough requests on routes without a leader_guard to be evaluated as a
-// whole. If it also has guarded traffic, a handful of unguarded requests would not represent it.
-// RouteAnalysis still evaluates those requests.
+// Returns whether the sidecar has enough unguarded requests to judge the whole sidecar by them. A request is
+// unguarded if its route has no leader_guard. If the sidecar also has guarded traffic, a handful of unguarded
+// requests would not be representative. RouteAnalysis still evaluates those few requests.
 bool has_unguarded_traffic(const Counts& counts) {
     if (counts.guarded.requests == 0) return counts.all.requests != 0;
     return (counts.all - counts.guarded).requests >= CanaryAnalysis::kRequestsMin;
@@ -164,7 +164,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::conclude() {
 
 // Returns the baseline for the canaries: the median of the other sidecars, over their last reporting interval
 // or over the whole canary phase. If those sidecars have had too few requests, for example because all
-// clients stick to the canaries, the canaries' own history is added.
+// clients stick to the canaries, the canaries' own requests from before the canary phase are added to the
+// baseline.
 CanaryAnalysis::Samples CanaryAnalysis::baseline(bool last_window) const {
     Samples out;
     for (const Level level : kLevels) {
@@ -184,9 +185,10 @@ CanaryAnalysis::Samples CanaryAnalysis::baseline(bool last_window) const {
 }
 
 // Returns by how much a canary must exceed the baseline `usual` to count as worse. If the baseline has too
-// few requests, the normal rate of rejections such as 404 is unknown, so their margin is wide. If most of the
-// other sidecars are also unready, the margin for failures is wide too. The service is then presumably down,
-// and the new version may be the fix, so it passes unless it fails most requests.
+// few requests, the normal rate of rejections such as 404 is unknown, so the margin for rejections is wide.
+// If, in addition, most of the other sidecars are unready, the margin for failures is wide too. The service
+// is then presumably down, and the new version may be the fix. The version therefore passes unless most of
+// its requests fail.
 CanaryAnalysis::Margins CanaryAnalysis::margins_for(const Sample& usual) const {
     if (usual.requests >= kComparisonMin) return {.failures = kMoreErrors, .rejections = kMoreRejections};
 
@@ -273,8 +275,9 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_requests() {
             "the canaries redirect nearly all requests, perhaps in a loop; if that is intended, use --now";
         return CanaryResult::kBad;
     }
-    // If only one canary has traffic and it is not clearly worse, wait for a fourth bad report. With a
-    // healthy version, a single canary sees three error bursts in a row in 1 of 200 canary phases.
+    // If only one canary has traffic and it is not clearly worse, wait for a fourth bad report. Three bad
+    // reports are not enough: even with a healthy version, a single canary sees three error bursts in a row
+    // in 1 of 200 canary phases.
     const bool doubtful = busy == 1 && longest == kStreak &&
                           sample_of(tried, kRejections).share() - lately[kRejections].share() < kClearlyMore;
     if (canaries_.all.requests >= kRequestsMin && 2 * bad > busy && !doubtful)
@@ -285,8 +288,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_requests() {
 
 // Fails the canary phase if only the canaries have a new alert. Alerts reveal problems that requests do not,
 // such as a follower that cannot reach its own service. The alert must last for two reports, because the
-// other sidecars may notice a shared cause slightly later. An alert that the other sidecars had before the
-// canary phase excuses the canary only if most of them have it.
+// other sidecars may notice a shared cause slightly later. If other sidecars already had the alert before the
+// canary phase, the canary's alert is ignored only if most of the other sidecars have it.
 CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_alerts() {
     std::map<AlertId, unsigned> old;
     unsigned others = 0;
@@ -304,7 +307,8 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_alerts() {
     for (const auto& [name, reporter] : reporters_) {
         if (!reporter.counts.canary) continue;
         for (const auto& [id, what] : reporter.counts.new_alerts) {
-            // A failing alert on the other sidecars also excuses a warning with the same name on the canary.
+            // An alert is either a warning or "failing", which is more severe. The canary's warning is also
+            // ignored if the other sidecars have the failing alert of the same name.
             const AlertId failing{.name = id.name, .failing = true};
             const bool began_elsewhere = common_alerts_.contains(id) || common_alerts_.contains(failing);
             const unsigned others_with_alert = old[failing] + (id.failing ? 0 : old[id]);
@@ -320,9 +324,10 @@ CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_alerts() {
 }
 
 // Fails the canary phase if traffic to the canaries has collapsed while the other sidecars still get theirs.
-// One quiet report may be chance, so the drop must last for two or more reports, in which at least
-// kRequestsMin requests were expected. On the other sidecars, only successful requests count. Clients retry
-// failed requests, so a canary whose version fixes a broken service may rightly get far less traffic.
+// One report with little traffic may be chance, so the drop must last for two or more reports. The expected
+// traffic for those reports must also add up to at least kRequestsMin requests. On the other sidecars, only
+// successful requests count. Clients retry failed requests, so a canary whose version fixes a broken service
+// may rightly get far less traffic.
 CanaryAnalysis::CanaryResult CanaryAnalysis::evaluate_traffic(Instant now) {
     struct Flow {
         double requests = 0, expected = 0;

@@ -18,7 +18,7 @@ namespace {
 constexpr Duration kDelayPerSidecar = 300us;
 constexpr Duration kFailureBackoff = 300ms;
 constexpr Duration kRollbackTimeout = 2s;
-// By this time after a commit, the registration of any sidecar that was already dead has expired.
+// If a sidecar was already dead at a commit, its registration has expired this long after the commit.
 constexpr Duration kRegistrationExpiry = kLease + 2s;
 constexpr unsigned kFailedWritesMax = 5;
 constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
@@ -157,8 +157,8 @@ void Command::finish(Outcome outcome, std::string step, std::string text) {
 
 // Returns an unused version number that the sidecars will not mistake for an older version. The numbers in
 // the sidecars' reports count too, because a control plane that was restored from a backup has forgotten the
-// latest versions. A report may be forged, though. An unsigned number is therefore skipped only if it equals
-// the result, or would make the result look older (see is_older()).
+// latest versions. A report may be forged, though. A reported number without a signature therefore matters in
+// only two cases: if it equals the result, or if the result would look older than it (see is_older()).
 std::uint64_t Command::free_number() const {
     std::set<std::uint64_t> used{view_.current->id.number};
     for (const auto& [number, old] : view_.versions)
@@ -192,7 +192,8 @@ void Command::drop_old_versions(std::vector<store::Op>& writes) const {
             kept = newer < kVersionsKept;
             --newer;
         } else {
-            // A higher number is forged, unless it belongs to a dry run, whose record has a lease.
+            // A record whose number is not below the new version's is forged, unless it belongs to a dry run.
+            // The record of a dry run has a lease.
             kept = old.lease.value != 0;
         }
         // Always keep the current version, which new sidecars need, and the previous one, which `undo`

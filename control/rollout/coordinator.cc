@@ -155,9 +155,9 @@ void Coordinator::advance() {
 }
 
 // Starts over with a new version number if a sidecar reports that this number is already in use, and returns
-// true in that case. This can happen after the control plane was restored from a backup, because the
-// sidecars' reports are outdated until they vote. The command starts over only once, so that forged reports
-// cannot keep it looping.
+// true in that case. This can happen after the control plane was restored from a backup. The number was then
+// chosen from outdated reports, which the sidecars update only when they vote. The command starts over only
+// once, so that forged reports cannot keep it looping.
 bool Coordinator::renumber() {
     const bool used = std::ranges::any_of(view_.sidecars, [this](const auto& one) {
         return one.second.report->committed.id.number >= next_.id.number;
@@ -174,8 +174,9 @@ bool Coordinator::renumber() {
     return true;
 }
 
-// Returns a transaction, still without writes, that succeeds only if the proposal and the registrations are
-// unchanged since the last read. A sidecar that has registered since then has not voted.
+// Returns a transaction to which the caller adds its writes. The transaction succeeds only if the proposal
+// and the registrations are unchanged since the last read. The registrations matter because a sidecar that
+// has registered since then has not voted.
 store::TxnRequest Coordinator::if_votes_hold() const {
     return {.compare = {unchanged(plan_.keys.next(), view_.next.modified),
                         not_newer(plan_.keys.registry(), view_.revision)},
@@ -189,8 +190,8 @@ void Coordinator::commit() {
     commit_sent_ = true;
 }
 
-// Deletes `next`, after which the version can no longer be committed. The version's record shows whether a
-// commit happened first.
+// Deletes the key `next`, which holds the proposal. After that, the version can no longer be committed. The
+// version's record shows whether it was committed before the deletion.
 void Coordinator::withdraw() {
     const Keys& keys = plan_.keys;
     const std::string result = result_.step + ": " + result_.text;

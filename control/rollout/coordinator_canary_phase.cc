@@ -17,7 +17,8 @@ constexpr std::uint64_t kBusyFactor = 3;
 
 }  // namespace
 
-// Returns whether all sidecars have voted yes. Sidecars come and go, so this runs until the commit.
+// Returns whether all sidecars have voted yes. Sidecars come and go, so the votes are counted again after
+// every read until the commit.
 bool Coordinator::count_votes() {
     Remarks reasons;
     accepting_.clear();
@@ -157,8 +158,9 @@ void Coordinator::add_canary(const std::string& name) {
     std::erase(next_.others, name);
 }
 
-// Adds canaries until there are canaries_wanted_, at the start and whenever a canary has drained. There may
-// already be more than that, because leaders are added regardless of this number.
+// Adds canaries until their number reaches canaries_wanted_. This is needed at the start, and whenever a
+// canary has drained. There may already be more canaries than wanted, because add_leaders() ignores that
+// number.
 void Coordinator::draw_canaries() {
     const std::vector<std::string> names = rank_candidates();
     const std::size_t others_before = next_.others.size();

@@ -54,8 +54,9 @@ Coordinator::GroupCanary Coordinator::canary_phase_of(const std::string& group) 
             best_rank = rank;
         }
     }
-    // A partitioned group has several leaders. If a canary already leads but has served no requests, add
-    // another leader only if that one has served some. The requests then evidently go to its partitions.
+    // A partitioned group has several leaders. Suppose that one of them is a canary, but has served no
+    // requests. Add another leader only if that leader has served requests, which shows that the traffic goes
+    // to its partitions.
     const bool recruit_served = best_rank.first;
     if (out.tried || (out.led && !recruit_served)) out.recruit.clear();
     return out;
@@ -78,8 +79,9 @@ bool Coordinator::add_leaders() {
     return added;
 }
 
-// Returns whether the rollout may commit, after the canary analysis has passed. It may not if a changed group
-// received requests, but the leader for those requests was not a canary.
+// Returns whether the rollout may commit, after the canary analysis has passed. The commit is blocked if a
+// group whose guarded routes change has received requests, but the leader for those requests was not a
+// canary.
 bool Coordinator::leaders_have_tried(bool overdue) {
     Lines leaderless;
     Lines idle;

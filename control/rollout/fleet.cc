@@ -77,7 +77,7 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
 }
 
 // Returns the sidecar's problems. The alerts in a report may be 5 s older than its other fields
-// (health_pacer.h), so alerts are added or removed to match those fields.
+// (health_pacer.h), so this function adds or removes alerts to make them agree with those fields.
 std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
                                        const Current& current) {
     std::vector<Health::Alert> out = report.health.alerts;

@@ -8,7 +8,7 @@ namespace {
 constexpr Duration kNumbersWaitMax = 24h;
 
 std::vector<Health::Alert> without_numbers(std::vector<Health::Alert> alerts) {
-    // Each "s" is removed too, so that "1 request" equals "2 requests".
+    // Remove the digits and dots. Remove each "s" too, so that "1 request" equals "2 requests".
     for (Health::Alert& alert : alerts)
         std::erase_if(alert.what, [](char c) { return (c >= '0' && c <= '9') || c == '.' || c == 's'; });
     return alerts;

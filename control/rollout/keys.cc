@@ -19,7 +19,7 @@ namespace {
 
 using Json = nlohmann::json;
 
-// In a report, this character follows the name of a failing AlertId.
+// In a report, this character is appended to an alert's name if AlertId::failing is true.
 constexpr char kFailingMark = '!';
 
 constexpr std::size_t kUtf8CharacterBytesMax = 4;
@@ -87,7 +87,8 @@ RouteId as_route_id(const Json& value) {
     return static_cast<RouteId>(as_number(value));
 }
 
-// A row is [id, requests, failures, rejections, redirects] without its trailing zeros: about 15 bytes.
+// A row is the array [id, requests, failures, rejections, redirects]. Trailing zeros are left out, so a row
+// takes about 15 bytes.
 Json row_of(RouteId id, const Tally& tally) {
     std::vector<std::uint64_t> row{id, tally.requests, tally.failures, tally.rejections, tally.redirects};
     while (row.size() > 2 && row.back() == 0)

@@ -10,8 +10,8 @@
 namespace outrider::rollout {
 namespace {
 
-// Joins the names of safety checks in `words`. Unknown words are dropped, because a report can contain
-// arbitrary strings.
+// Returns a comma-separated list of the safety checks that `words` names. Unknown words are dropped, because
+// a report can contain arbitrary strings.
 std::string known_safety_checks(const Lines& words) {
     Lines out;
     for (const char* const safety_check : {"callers", "keys", "ranges"}) {

@@ -18,7 +18,7 @@ constexpr Duration kRecovery = 10s;
 constexpr Duration kAlertMemory = 10min;
 
 // Drops the number from the id of an alert about an unnamed route. The number changes when a version inserts
-// a route above, but the alert is still the same.
+// another route before that route, but the alert is still the same.
 std::string without_route_number(const std::string& id) {
     const std::string stem = id.substr(0, id.find_last_not_of("0123456789") + 1);
     return stem.ends_with(std::string(" ") + kUnnamedRoutePrefix) ? stem : id;
@@ -48,9 +48,10 @@ void add_causes(std::map<std::string, std::uint64_t>& out, const std::map<std::s
     }
 }
 
-// Returns each route's requests between two readings of the totals. `from` has the route layout under which
-// the requests arrived. A sidecar that is not a canary leaves out the requests that it forwarded to a leader.
-// That leader may be a canary, so their outcome may reflect the new version.
+// Returns each route's requests between two readings of the totals. The routes are looked up in the layout of
+// `from`, which was in effect when the requests arrived. A sidecar that is not a canary leaves out the
+// requests that it forwarded to a leader. That leader may be a canary, so the outcome of those requests may
+// reflect the new version.
 std::map<RouteId, Tally> growth_by_route(const Totals& from, const Totals& to, bool canary) {
     std::map<RouteId, Tally> out;
     if (!from.layout) return out;
@@ -134,8 +135,9 @@ std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
 }
 
 void Meter::restart(Instant now, const Totals& totals, const Role& role) {
-    // If this sidecar becomes a canary in the middle of a canary phase, its history ends at the start of that
-    // phase. Since then, it may have forwarded requests to a leader that already ran the new version.
+    // A canary is compared with its own earlier requests, its history. If this sidecar becomes a canary in
+    // the middle of a canary phase, its history ends at the start of that phase. Later requests are left out,
+    // because the sidecar may have forwarded them to a leader that already ran the new version.
     const Totals past_end = role.canary_phase == counts_.version ? base_ : totals;
     // When a canary phase ends, discard the history of a sidecar that forwarded requests to a leader.
     // Otherwise the failures that it relayed from a bad version would count as normal in the next rollout.
@@ -183,7 +185,8 @@ void Meter::remember_alerts(Instant now, const Alerts& alerts) {
         past.seen = now;
     };
     for (const Health::Alert& alert : alerts) {
-        // Remember a failing alert as a warning too, so that a warning with the same name counts as usual.
+        // Remember a failing alert as a warning too, so that is_usual() also returns true for a warning with
+        // the same name.
         const AlertId id = id_in_counts(alert);
         remember({.name = id.name, .failing = false}, /*warning=*/!alert.failing);
         if (alert.failing) remember(id, /*warning=*/false);
@@ -255,8 +258,8 @@ void Meter::list_routes(const Totals& totals) {
             counts_.routes_before.insert(*before);
     }
 
-    // Keep the names of only the worst routes. Discount each route by its usual failure rate, so that a route
-    // that has always failed does not displace one that the new version broke.
+    // Keep the names of only the worst routes. Give a route less weight the more often it failed before the
+    // canary phase. Otherwise a route that has always failed could displace one that the new version broke.
     keep_greatest(counts_.route_names, Counts::kRouteNamesMax, [&](RouteId id, const std::string&) {
         const auto before = routes_before_.find(id);
         const double usual =
@@ -265,8 +268,8 @@ void Meter::list_routes(const Totals& totals) {
     });
 }
 
-// Lists the changed routes that have had no requests. Routes that forward are skipped, because the leader's
-// version serves their requests.
+// Lists the changed routes that have had no requests. Routes that forward to a leader are skipped, because
+// their requests are served with the leader's config version.
 void Meter::list_untried(const Totals& totals) {
     counts_.untried.clear();
     for (const auto& [key, route] : totals.layout->routes) {

@@ -35,8 +35,9 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
     if (!leaving_) {
         apply_view(now);
         list_candidates();
-        // Record on disk which version this sidecar is trying as a canary. Clear the record while draining,
-        // because the canary phase continues without a draining canary, even if that canary is then killed.
+        // Record on disk which version this sidecar is trying as a canary. If the next process finds this
+        // record, it assumes that the canary crashed and so failed the rollout. A draining canary does not
+        // fail the rollout, even if it is then killed, so clear the record while draining.
         saved_.trying = may_try(now) && !draining_ ? next()->version.id : VersionId{};
         registration_overdue_ |= started_ && now >= start_by_;
         for (auto& [id, candidate] : candidates_) {
@@ -95,8 +96,8 @@ void Participant::verify_view() {
     if (view.current_damaged()) defect = Defect::kDamaged;
     if (defect != current_defect_) {
         current_defect_ = defect;
-        // Whether the local config file (version 0) may be served depends on the defect, so examine
-        // that version again.
+        // Whether the local config file (version 0) may be served depends on current_defect_, so examine that
+        // file again.
         candidates_.erase(VersionId{});
     }
 
@@ -341,8 +342,8 @@ void Participant::on_saved(const std::string& error) {
 
 // ---- serving ----------------------------------------------------------------------------------------------
 
-// Returns whether this sidecar may serve the proposal now. If it is serving the proposal and may no longer do
-// so, it leaves this canary phase and never rejoins it.
+// Returns whether this sidecar may serve the proposal now. A canary that has to stop serving the proposal
+// leaves this canary phase, and never rejoins it.
 bool Participant::may_try(Instant now) {
     const Candidate* const proposed = next();
     const bool connected = presence_.registered() && now < presence_.view_requested_at() + kLease;
@@ -363,8 +364,9 @@ bool Participant::locked_out() const {
 }
 
 bool Participant::waits_for_control_plane(Instant now) const {
-    // A sidecar that voted yes before it restarted may have missed the commit, so it waits longer. That is
-    // unlikely if it crashed as a canary of that version, because such a crash fails the rollout.
+    // A sidecar that voted yes before it restarted may have missed the commit, so it waits longer. A missed
+    // commit is unlikely if the sidecar crashed as a canary of that version, because such a crash fails the
+    // rollout.
     const bool missed = in_doubt() && saved_.accepted.id != crashed_canary_phase_;
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     return !started_ && !informed_ && now < (sure ? start_by_ : long_start_by_);

@@ -9,8 +9,8 @@ namespace {
 
 // A route is worse if its share of bad requests exceeds the usual share by this much. The index is a Level.
 constexpr std::array kRouteMargins{0.05, 0.1, 0.5};
-// The margins for guarded routes. Their failure margin is only one percentage point, the same that
-// CanaryAnalysis applies to a whole sidecar, because CanaryAnalysis leaves guarded routes out.
+// The margins for guarded routes. CanaryAnalysis leaves guarded routes out when it evaluates a whole sidecar.
+// Its strict margin for failures, one percentage point, is therefore applied to those routes here.
 constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
 // The margins for a guarded route with too little history. The margin for rejections is wide, because their
 // normal rate is unknown.
@@ -39,8 +39,9 @@ Tally tally_in(const std::map<RouteId, Tally>& routes, RouteId id) {
 
 // Returns the baseline for the canaries, from the other sidecars (`elsewhere`) and the canaries' own history
 // (`before`). If the history is worse, it is the baseline, because the new version did not cause those
-// failures. For example, a client that always gets 404 may stick to a canary. Otherwise the history is added
-// if the other sidecars have few requests or no bad ones.
+// failures. For example, a client that always gets 404 may stick to a canary. If the history is not worse,
+// the other sidecars are the baseline. The history is added to that baseline if the other sidecars have few
+// requests, or no bad ones.
 Sample baseline_of(Sample elsewhere, const Sample& before) {
     if (before.bad >= 2 && before.share() > elsewhere.share()) return before;
     if (elsewhere.requests < kSmallSample || elsewhere.bad == 0) elsewhere += before;
@@ -65,8 +66,8 @@ class PastComparison {
           level_(level),
           own_(sample_of(tally_in(counts.routes, id), level)),
           past_(sample_of(tally_in(counts.routes_before, id), level)) {
-        // A route whose match has changed gets requests that used to go to other routes, so compare it with
-        // the history of all guarded routes.
+        // If the version changes a route's match rule, the route gets requests that used to go to other
+        // routes, so compare it with the history of all guarded routes.
         if (past_.requests == 0 && counts.rerouted) past_ = sample_of(counts.guarded_before, level);
     }
 
@@ -98,8 +99,9 @@ class PastComparison {
         const Sample all_before = sample_of(counts_.all_before, level_);
         if (!counts_.rerouted || all_before.bad == 0) return p_value;
         // The version changes which requests go to which route. This route may look worse only because its
-        // good requests now go elsewhere, or because it inherited the bad requests of a removed route.
-        // Require that its bad requests have also grown as a share of all the sidecar's requests.
+        // good requests now go elsewhere, or because it inherited the bad requests of a removed route. So
+        // also require that the route's bad requests make up a larger share of all the sidecar's requests
+        // than before.
         const Sample own_of_all{.requests = static_cast<double>(counts_.all.requests), .bad = own_.bad};
         double bad_before = past_.bad;
         for (const RouteId removed : counts_.removed)
@@ -233,8 +235,8 @@ class RouteAnalysis::Round {
         return number_ >= kRoundsMin ? evidence : std::min(evidence, Evidence::kStrong);
     }
 
-    // Counts the routes that often fail elsewhere, and returns at least 1. Each of them could look bad by
-    // chance, so a p-value is multiplied by this count (Bonferroni's correction).
+    // Counts the routes that often fail on the other sidecars, and returns at least 1. Each of them could
+    // look bad by chance, so a p-value is multiplied by this count (Bonferroni's correction).
     double unsteady_routes(Level level) {
         if (unsteady_[level] != 0) return unsteady_[level];
         std::map<RouteId, Sample> routes;

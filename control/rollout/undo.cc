@@ -44,7 +44,8 @@ void Undo::decide() {
     if (commit_sent_ && !commit_has_failed()) return;
     if (!request_.to && !no_rollout_to_end()) return;
 
-    // The target is chosen only once. Otherwise this undo would revert a concurrent undo that commits first.
+    // Choose the version to restore only once. If a concurrent undo commits first, choosing again would
+    // revert that undo.
     if (!previous_) previous_ = view_.current->previous;
     const std::optional<std::uint64_t> from = last_in_use();
     if (!from) return;
@@ -132,8 +133,8 @@ bool Undo::no_rollout_to_end() {
     return false;
 }
 
-// Returns the current version. If its key is damaged, this returns the last version that was in use, which
-// the sidecars still serve.
+// Returns the number of the current version. If the key `current` is damaged, this returns the last version
+// that was in use, which the sidecars still serve.
 std::optional<std::uint64_t> Undo::last_in_use() {
     const VersionId& current = view_.current->id;
     const Record* found = record_of(current.number);
@@ -175,8 +176,9 @@ bool Undo::choose_previous(std::uint64_t from) {
 }
 
 // Checks that the sidecars will accept the undo's signing key. An undo has no votes, so this relies on the
-// keys listed in their reports. If the signing key is the same as for version `from`, one accepting sidecar
-// is enough. A forged report then cannot block the undo, and an unchanged key leaves no sidecar worse off.
+// keys listed in their reports. If the signing key is the same as for version `from`, it is enough that one
+// sidecar accepts the key, so that a forged report cannot block the undo. This is safe because a sidecar that
+// rejects the key would reject version `from` as well.
 bool Undo::signing_key_is_accepted(std::uint64_t from) {
     const Record* const last = record_of(from);
     if (last == nullptr) return false;

@@ -39,8 +39,8 @@ Duration LeaseClock::compensate_stall(Instant now, Duration gap_max) {
     const Duration gap = now - std::exchange(last_stall_check_, now);
     if (gap <= gap_max || leases_.empty()) return {};
     for (auto& [id, entry] : leases_) {
-        // A lease that ran out before the stall stays expired, because its extended deadline is still in the
-        // past.
+        // If a lease ran out before the stall, its extended deadline is still in the past, so the extension
+        // does not revive it.
         if (!entry.expired) set_deadline(id, entry, entry.deadline + gap);
     }
     return gap;

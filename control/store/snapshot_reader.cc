@@ -171,7 +171,8 @@ Result<void> SnapshotReader::read_records(std::string_view items) {
     return {};
 }
 
-// Checks the record's order and adds it to the store. With `same_key`, it has the previous record's key.
+// Checks the record's order and adds it to the store. If `same_key` is true, the record has the same key as
+// the previous record.
 Result<void> SnapshotReader::add_record(const Record::Fields& decoded, bool same_key) {
     KeyIndex& index = store_->index_;
     Record::Fields fields = decoded;

@@ -33,8 +33,8 @@ void SnapshotWriter::end_frame() {
     ready_.append(header, sizeof header).append(payload_);
 }
 
-// Writes the frames for the header, the leases and the sessions. A one-byte payload contains only the frame's
-// kind, so that frame is skipped.
+// Writes the frames for the header, the leases and the sessions. A frame is skipped if it has no items, in
+// which case its payload is just one byte: the frame's kind.
 void SnapshotWriter::write_tables() {
     Encoder out(payload_);
     begin_frame('H');

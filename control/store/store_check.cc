@@ -33,7 +33,8 @@ Status check_op(const Op& op, const Limits& limits, std::size_t ops_left, std::s
     return Status::kKeyNotFound;  // as etcd does
 }
 
-// As in etcd, each level of nesting reduces `ops_left` by the length of its longest list.
+// As in etcd, a transaction uses up as many operations as its longest list (compare, success or failure) has
+// items. A nested transaction may use only the operations that are left.
 Status check_request(const TxnRequest& txn, const Limits& limits, std::size_t ops_left,
                      std::size_t depth_left) {
     const std::size_t ops = std::max({txn.compare.size(), txn.success.size(), txn.failure.size()});
@@ -57,8 +58,8 @@ struct Writes {
 
     bool deletes_key(const std::string& key) const {
         return std::any_of(deletes.begin(), deletes.end(), [&](const KeyRange& range) {
-            // Elsewhere, a range end of "\0" means no upper bound, but not in this check. etcd has the same
-            // quirk, and a client may rely on it.
+            // A range end of "\0" normally means that there is no upper bound, but this check compares it
+            // like any other key. etcd has the same quirk, and a client may rely on it.
             return range.single() ? key == range.key : key >= range.key && key < range.end;
         });
     }
@@ -68,7 +69,8 @@ struct Writes {
 
 bool collect_writes(const std::vector<Op>& ops, Writes& out);
 
-// Gathers both branches of a nested transaction. They may put the same keys, because only one runs.
+// Collects the writes of both branches of a nested transaction. The two branches may put the same keys,
+// because only one runs.
 bool collect_nested_writes(const TxnRequest& txn, Writes& out) {
     Writes success;
     Writes failure;

@@ -100,7 +100,8 @@ void Store::collect(std::size_t records) {
         if (record->tombstone()) tombstones_.insert(record);
     }
 
-    // Phase 2: keep the records at compacted() for watchers that start there, but drop their older versions.
+    // Phase 2: keep the records whose revision equals compacted(), because a watcher may start at that
+    // revision. Drop the older records of their keys.
     for (; boundary_visited_ < history_.size(); --records) {
         Record* record = history_[boundary_visited_];
         if (record->mod() > compacted_) break;

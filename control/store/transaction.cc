@@ -82,9 +82,9 @@ void Transaction::plan(const PutRequest& put) {
     planned_.put(put.key, keeps_value ? before->fields().value.size() : put.value.size());
 }
 
-// Adds an upper bound for this range to the estimated response size. The bound counts the stored keys that
-// the transaction's earlier writes do not touch, plus all of its earlier puts in the range. That holds for
-// any sort order and limit.
+// Adds an upper bound for this range to the estimated response size. The bound is the sum of two parts: the
+// stored keys that the transaction's earlier writes do not touch, and all keys in the range that the
+// transaction has put so far. This sum is an upper bound for any sort order and limit.
 void Transaction::plan(const RangeRequest& range) {
     const bool newest = range.revision.value <= 0;
     const Store::Found found = store_.find(range, newest ? &planned_ : nullptr);

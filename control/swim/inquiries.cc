@@ -21,13 +21,15 @@ constexpr int kUnaidedSteps = 16;
 constexpr std::size_t kHelpers = 3;
 constexpr std::size_t kRequestersMax = 16;
 
-// A member starts its own inquiries only below half of this limit, so it can always help others.
+// Limits the number of running inquiries. A member starts an inquiry of its own only while fewer than half as
+// many are running. The rest is reserved for helping other members.
 constexpr std::size_t kInquiriesMax = 64;
 
 }  // namespace
 
-// Starts inquiries about the next member in the ring, and about one random member. The first ensures that
-// every member is pinged each second. The second detects network partitions that do not separate neighbors.
+// Starts inquiries about the next member in the ring, and about one random member. The first inquiry ensures
+// that every member is pinged each second. The random one detects network partitions that do not separate
+// neighbors in the ring.
 void Swim::start_round() {
     for (std::size_t index = living_.index_of(self_.id) + 1;; ++index) {
         const Member& neighbour = living_.at(index);
@@ -64,8 +66,8 @@ void Swim::step_inquiry(Inquiry& inquiry) {
     if (inquiry.refused || inquiry.steps >= kWitnessSteps)
         report(inquiry, inquiry.refused ? ProbeResult::kRefused : ProbeResult::kTimedOut);
 
-    // Every other step also probes by TCP. A helper does so in its first step, while a requester gives UDP
-    // one step to succeed first.
+    // Every other step also probes by TCP. A helper starts with TCP in its first step. A requester starts in
+    // its second step, so that UDP has one step to succeed.
     const bool uses_tcp = (inquiry.steps - inquiry.own_since.value_or(-1)) % 2 != 0;
     if (!uses_tcp) return;
     effects_.probe.push_back({target, inquiry.number});
@@ -105,8 +107,8 @@ void Swim::report(const Inquiry& inquiry, ProbeResult finding) {
 void Swim::on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now) {
     now_ = now;
     // Count a success by TCP as a sign that UDP is blocked, but only if this member began the inquiry as its
-    // requester. Its UDP ping has then gone unanswered for a whole step. A helper sends both probes at the
-    // same time, so TCP may simply have been faster.
+    // requester. In that case, its UDP ping has gone unanswered for a whole step. A helper sends both probes
+    // at the same time, so TCP may simply have been faster.
     const auto found = inquiries_.find(member);
     if (finding == ProbeResult::kAcked && found != inquiries_.end() && found->second.number == number &&
         found->second.own_since == 0)

@@ -11,7 +11,8 @@ namespace {
 // A mark is remembered this long after it has ended.
 constexpr Duration kKeptLonger = std::chrono::hours(1);
 
-// Returns true if the author of `later` knew `earlier`, or if both are the same mark.
+// Returns true if the member that created the mark `later` already knew the mark `earlier`, or if both are
+// the same mark.
 bool has_seen(const EndpointMark& later, const EndpointMark& earlier) {
     const EndpointMark::Version version = earlier.versions.front();
     return later.endpoint == earlier.endpoint &&

@@ -36,7 +36,7 @@ constexpr int kTcpOnlyScoreMax = 30;
 // members, so the pause between repairs grows too, which keeps their bandwidth constant.
 constexpr Duration kRepairDelayPerMember = 10ms;
 
-// All members together ping each seed or dead member about this often per second.
+// Each seed and each dead member gets about this many pings per second, from all members combined.
 constexpr std::size_t kPingsPerAddress = 4;
 
 bool overrules(const Member& a, const Member& b) {
@@ -197,8 +197,9 @@ void Swim::merge_all(const Message& message) {
     const bool spreads = !alone();
     for (const Member& member : message.members) {
         if (message.kind == Message::Kind::kState && member.state != State::kAlive && member.id != self_.id) {
-            // In a full exchange, ignore a departed member that is not known as alive here. Otherwise members
-            // would keep reminding each other of departed members, and never forget them.
+            // In a full exchange, ignore the record of a departed member unless this member still lists it as
+            // alive. Otherwise members would keep reminding each other of departed members, and never forget
+            // them.
             const Member* const known = living_.find(member.id);
             if (known == nullptr || !overrules(member, *known)) continue;
             if (member.state == State::kDead) {
@@ -221,8 +222,8 @@ void Swim::merge_all(const Message& message) {
     raise_incarnation();
 }
 
-// Stores the record if it overrules the known one, and gossips it if `spreads` is true. A report of this
-// member's own death is refuted.
+// Stores the record `member` if it overrules the known record, and gossips it if `spreads` is true. If the
+// record says that this member itself is dead, this member refutes it.
 void Swim::merge_member(Member member, bool spreads) {
     if (member.id == self_.id) {
         if (member.state == State::kAlive) return;

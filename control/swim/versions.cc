@@ -23,8 +23,8 @@ constexpr int kEagerFanOut = 3;
 constexpr std::size_t kWatchDatagramsMax = 100;  // in one tick
 constexpr std::size_t kWatchCallsMax = 4;        // in one tick
 
-// The number of unanswered requests after which a watched member is asked over TCP, and after which it counts
-// as silent.
+// A watched member is asked over TCP after kMissesForTcp unanswered requests. After kMissesForSilence
+// unanswered requests, it counts as not registered.
 constexpr int kMissesForTcp = 2;
 constexpr int kMissesForSilence = 4;
 

@@ -2,8 +2,9 @@
 // batch layer inspects their bodies and decides when to send a call (proxy/layers/batch_layer.h).
 //
 // A batched call carries the headers of just one of its requests, so requests share a call only if all their
-// forwarded headers are equal. Per-request headers (ID, trace, deadline, idempotency key) and headers that
-// the call replaces are not compared. The client's address is compared only if a trusted proxy reports it.
+// forwarded headers are equal. Two kinds of headers are not compared: per-request headers (ID, trace,
+// deadline, idempotency key), and headers that the batched call replaces. The client's address is compared
+// only if a trusted proxy reports it.
 #include <algorithm>
 #include <iterator>
 #include <string>
@@ -32,9 +33,9 @@ bool is_key_header(const Context& context, std::string_view name) {
            (context.route->idempotency && context.route->idempotency->key_in_field(name));
 }
 
-// Returns true if the header holds the whole idempotency key that this route stores. Outrider handles such a
-// key itself, so a batched call may omit the header. Any other key header must reach the service, because
-// part of a key can identify a tenant.
+// Returns true if this route stores idempotency keys, and the header holds the whole key. Outrider handles
+// such a key itself, so a batched call may omit the header. Any other key header must reach the service. For
+// example, a header that holds only one part of the key may identify a tenant.
 bool is_stored_key(const Context& context, std::string_view name) {
     return context.key && context.route->idempotency->key.size() == 1 &&
            context.route->idempotency->key_in_field(name);
@@ -95,7 +96,8 @@ bool fits_query(std::string_view target, const config::BatchSettings& batch) {
 BatchOutcome set_batch_group(Context& context) {
     const http::RequestHead& request = *context.request;
     const config::BatchSettings& batch = *context.route->batch;
-    // A login by NTLM or Negotiate (pin_id) belongs to one connection, so its requests cannot share a call.
+    // NTLM and Negotiate authenticate a connection instead of a request. A request that uses such a login has
+    // a pin_id, and cannot share a call.
     if (context.pin_id != 0 || context.grpc || request.method != http::Method::kPost || request.upgrade ||
         request.framing == http::Framing::kNone || !fits_format(request, batch))
         return BatchOutcome::kRequest;

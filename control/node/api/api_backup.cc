@@ -1,5 +1,5 @@
-// /v3/maintenance/snapshot streams the state in pieces, each with the remaining size, as etcd does. The bytes
-// are a snapshot file (snapshot_file.h) followed by its SHA-256.
+// /v3/maintenance/snapshot streams the state in pieces. As in etcd, each piece says how many bytes remain.
+// The bytes are a snapshot file (snapshot_file.h) followed by its SHA-256.
 //
 // A backup begins like a linearizable read, so it has every write that was acknowledged before the request.
 //
@@ -31,7 +31,8 @@ class BackupCall final : public BufferedCall {
     void on_response_drained() override {
         if (file_ != nullptr) send_pieces();
     }
-    // A truncated backup must not look complete. gRPC can end with an error status, but JSON must abort.
+    // A truncated backup must not look complete. A gRPC stream can end with an error status, but a JSON
+    // response has to be aborted.
     void stop() override {
         if (is_grpc()) {
             ApiCall::stop();

@@ -135,7 +135,7 @@ store::Status ApiCall::admit(store::Command& command) {
     using store::Status;
     const Status status = node().store().admit(command, node().limits());
     // A service that is within its share of the store (control/api/shares.h) may write even if the store is
-    // full. For a service, continue with the check of its share despite kNoSpace.
+    // full. So if the caller is a service, kNoSpace is not final, and the service's share is checked below.
     if (!is_service() || (status != Status::kOk && status != Status::kNoSpace)) return status;
     if (auto* grant = std::get_if<store::LeaseGrantRequest>(&command.request))
         return admit_lease(*grant) ? Status::kOk : Status::kNoSpace;
@@ -151,7 +151,7 @@ store::Status ApiCall::admit(store::Command& command) {
 // is none.
 bool ApiCall::admit_lease(store::LeaseGrantRequest& grant) {
     // If the client left the id to the server, choose it here, so that the lease can be counted right away.
-    // The id in the response would come too late if the client disconnected first.
+    // Waiting for the response to learn the id would not work, because the client may disconnect first.
     if (grant.id.value == 0) grant.id.value = static_cast<std::int64_t>(uv::random_seed() >> 1) | 1;
     const auto add_to = [&](const std::string& service) {
         return server_.shares().add_lease(server_.loop().now(), service, grant.id, node().store(),

@@ -1,7 +1,7 @@
 // Serves the lock and election calls that can block: Lock, Campaign and Observe (control/api/election.h). A
-// candidate waits at the node that its client called. That node watches the key of the candidate's
-// predecessor in line, and the Raft log does not record which node that is. If a waiting client disconnects,
-// its candidate is withdrawn.
+// candidate waits at the node that its client called. That node watches the key of the candidate that is one
+// place ahead in line. The Raft log does not record at which node a candidate waits. If a waiting client
+// disconnects, its candidate is withdrawn.
 #include <optional>
 #include <utility>
 
@@ -40,7 +40,7 @@ class Candidacy final : private Request {
     ~Candidacy() override { server_.candidacy_ended(); }
 
     void on_applied(const store::Response& response) override {
-        // With entered_ set, the response belongs to withdraw(), and otherwise to enter().
+        // If entered_ is set, this is the response to withdraw(). Otherwise it is the response to enter().
         const bool entering = !entered_;
         entered_.reset();
         if (entering && response.status == store::Status::kOk) entered_ = api::entered_at(response);

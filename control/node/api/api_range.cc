@@ -10,8 +10,8 @@
 namespace outrider::node {
 namespace {
 
-// A reply's memory use is recounted at this interval. It can grow while a slow client is reading, because
-// records that the store has compacted count against the reply that still holds them.
+// A reply's memory use is recounted at this interval. The memory use can grow while a slow client is reading.
+// If the store compacts records that the reply still holds, those records count as the reply's memory.
 constexpr Duration kRecountInterval = std::chrono::seconds(1);
 
 // The inherited timer calls count_memory() periodically.

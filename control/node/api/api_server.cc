@@ -19,7 +19,8 @@ using namespace std::chrono_literals;
 // (control/store/stream_progress.h) only from this version on.
 constexpr std::string_view kEtcdVersion = "3.5.13";
 
-// Long calls run in steps for kStepsRound at a time. The loop then does other work for kStepsInterval.
+// Long calls are split into steps. The loop runs steps for the duration kStepsRound, and then does other work
+// for the duration kStepsInterval.
 constexpr Duration kStepsRound = 5ms;
 constexpr Duration kStepsInterval = 1ms;
 
@@ -29,7 +30,7 @@ constexpr std::uint64_t kDescriptorsReserved = 64;
 // pages.
 constexpr std::uint64_t kDescriptorsSpared = 512;
 
-// In addition to its watches, a node allows max_connections times this many concurrent calls.
+// A node allows max_watchers + kCallsPerConnection * max_connections concurrent calls.
 constexpr std::size_t kCallsPerConnection = 100;
 
 // A node with a secret accepts TLS with that secret even if it has no certificate.
@@ -100,8 +101,9 @@ class ApiServer::Port final : public http2::Server {
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override {
         mark_used(connection);
-        // Operators watch this counter before they switch from "optional" to "mutual", so it must include
-        // every client that "mutual" would lock out.
+        // Operators check this counter before they switch control.tls from "optional" to "mutual". It must
+        // therefore include every client that "mutual" would lock out, even one that uses TLS with the shared
+        // secret.
         const tls::Session* const session = stream.transport().tls_session();
         const bool counts_as_plain =
             session == nullptr || (session->peer_has_key() && server_.settings_.tls == tls::Mode::kOptional);

@@ -10,8 +10,8 @@
 namespace outrider::node {
 namespace {
 
-// Limits the number of watches on one stream. A progress request and the end of the stream each have to
-// visit all of them.
+// Limits the number of watches on one stream. All of a stream's watches have to be visited when the client
+// requests progress, and when the stream ends.
 constexpr std::size_t kStreamWatchesMax = 10'000;
 
 // Splits the input into messages and handles them one at a time. The next message waits while the node works

@@ -23,7 +23,7 @@ class UnaryCall final : public BufferedCall {
     }
     void on_lease(std::int64_t seconds) override;
 
-    // Runs `step` once the store shows every write that was acknowledged before this call.
+    // Runs `step` once the store contains every write that was acknowledged before this call.
     void read_then(Step step) {
         after_read_ = step;
         node().read(*this);
@@ -160,8 +160,8 @@ void UnaryCall::propose(store::Command command) {
 }
 
 // Responds to a command in a client session while the store is full. Runs after a linearizable read. The
-// command may be a retry of one that was applied, perhaps the one that filled the store. It must then get the
-// stored response instead of kNoSpace.
+// command may be a retry of one that was applied, perhaps the one that filled the store. Such a retry must
+// get the stored response instead of kNoSpace.
 void UnaryCall::respond_while_full() {
     const store::SessionTable& sessions = node().store().sessions();
     switch (sessions.check_duplicate(session_.session, session_.sequence)) {

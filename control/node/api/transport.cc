@@ -78,7 +78,8 @@ class GrpcTransport final : public Transport {
 
     void end(const api::HttpResponse& last) override { respond(last); }
 
-    // On the wire the status is always 200, which would hide errors from the metrics.
+    // gRPC always sends the HTTP status 200, even for an error. Return the error's own status instead, so
+    // that the metrics count the error.
     int status() const override { return status_.value_or(client_.response_status()); }
 
   private:

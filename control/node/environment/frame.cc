@@ -47,7 +47,7 @@ Result<std::optional<std::string_view>> FrameReader::next() {
         used_ = 0;
     }
 
-    // Moves input to pending_ until that has `want` bytes. Returns false if the input ends first.
+    // Moves input to pending_ until pending_ holds `want` bytes. Returns false if the input ends first.
     const auto fill = [&](std::size_t want) {
         const std::size_t take = std::min(want - std::min(want, pending_.size()), input_.size());
         pending_.append(input_.substr(0, take));

@@ -110,8 +110,8 @@ Result<void> check_identity(const config::ControlSettings& settings, const Ident
     if (*founders == *identity.founders) return {};
 
     // The addresses in the config file and in the log need not all match, because either may be outdated. For
-    // example, a node that has moved learns its new address only from the leader. The file and the data count
-    // as the same cluster if one address in the file is a member's current or original address.
+    // example, a node that has moved learns its new address only from the leader. The config file is accepted
+    // if at least one of its addresses is a member's current or original address.
     bool shares_an_address = false;
     std::string moved_message;
     for (const auto& [name, address] : settings.initial_members()) {

@@ -118,8 +118,8 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
 // ---- checking a member's log id (known_logs.h) ----
 
 // Opens a held link and processes its buffered frames. A link is "held" from the peer's Hello until the
-// peer's log id has been checked. For a member, it stays held until that id is stored on disk. The link is
-// rejected if the id differs from the stored one.
+// peer's log id has been checked. If the peer is a member, the link stays held until the log id is stored on
+// disk. The link is rejected if a different log id is already stored for that member.
 void Peers::admit(Link& link) {
     const raft::NodeId id{link.peer_hello().node_id()};
     const std::uint64_t log = link.peer_hello().log_id();

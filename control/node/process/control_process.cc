@@ -100,8 +100,9 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
 
     Storage::Found& found = (*storage)->found();
     if (!found.state.identity) {
-        // Check the addresses before the identity is written. The identity depends on the members' addresses,
-        // and the operator may change those after this attempt has failed.
+        // Check the addresses before the identity is written. The identity depends on the members' addresses.
+        // If an address cannot be used, the operator may change it, and an identity that was already written
+        // would then be wrong.
         if (auto free = addresses_are_free(settings_); !free) return free.error();
         Identity identity = bootstrap_identity(control);
         if (control.join) {

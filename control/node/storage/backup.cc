@@ -82,7 +82,8 @@ BackupStatus status_of(const Loaded& loaded) {
     return out;
 }
 
-// Returns the `origin` for cluster_id_of(). It is never 0, which stands for a cluster that was not restored.
+// Returns the `origin` for cluster_id_of(). The result is never 0, because 0 stands for a cluster that was
+// not restored.
 std::uint64_t origin_of(const Sha256::Digest& digest, std::int64_t revision) {
     std::uint64_t origin = 0;
     for (std::size_t i = 0; i < sizeof origin; ++i)
@@ -90,8 +91,9 @@ std::uint64_t origin_of(const Sha256::Digest& digest, std::int64_t revision) {
     return (origin ^ mix64(static_cast<std::uint64_t>(revision))) | 1;
 }
 
-// Fails unless the directory is missing or holds only harmless leftovers. A new volume has lost+found. A node
-// that waited to join leaves an empty log, and a failed restore also leaves an unfinished snapshot.
+// Fails unless the directory is missing or holds only harmless leftovers. These are harmless: the lost+found
+// directory of a new volume, the empty log of a node that waited to join, and the unfinished snapshot of a
+// failed restore.
 Result<void> check_no_data(wal::FileSystem& files, const std::string& directory) {
     std::vector<std::string> names;
     if (const wal::IoError error = files.list(directory, names); error && error.code != ENOENT)

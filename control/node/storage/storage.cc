@@ -215,8 +215,8 @@ void Storage::save_known_logs(const KnownLogs& logs, std::function<void()> done)
 
 // ---- snapshots --------------------------------------------------------------------------------------------
 
-// A snapshot or backup in progress. The loop encodes its frames, at most kFramesQueuedMax ahead of
-// the file thread.
+// A snapshot or backup in progress. The event loop encodes its frames, and the file thread writes them. At
+// most kFramesQueuedMax frames wait for the file thread.
 struct Storage::Saver {
     static constexpr unsigned kFramesQueuedMax = 4;
     raft::SnapshotMeta meta;

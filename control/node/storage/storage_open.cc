@@ -108,8 +108,9 @@ Result<void> Storage::load(const wal::WalOptions& options) {
 }
 
 // Fails if the log ends before a snapshot that this node took itself. A node takes snapshots only of durable
-// entries, so the log must then have lost acknowledged writes and votes. A snapshot from the leader is exempt
-// while it has a kInstalling marker, because its file is written before its log record.
+// entries, so a shorter log must have lost acknowledged writes and votes. A snapshot from the leader is
+// exempt while its marker file (kInstalling) exists, because such a snapshot is written before its log
+// record.
 Result<void> Storage::check_log_is_complete() const {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
