@@ -10,8 +10,8 @@ namespace outrider::filters {
 Chain::Chain() {
     // The request ID comes first, so that every rejection and every log line has one.
     filters_.push_back(make_request_id());
-    // Ranges come before the filters that deduplicate or batch requests, because requests for different
-    // clusters must not be combined.
+    // The ranges filter chooses the request's cluster. It comes before the filters that deduplicate or batch
+    // requests, because requests for different clusters must not be combined.
     filters_.push_back(make_ranges());
     // The rate limit comes early, so that a rejected request does not incur an injected delay or the hashing
     // of its idempotency key.
@@ -30,8 +30,8 @@ Chain::Chain() {
     filters_.push_back(make_rewrite());
     // The header rules follow forwarding, so that they can replace or remove the headers that Outrider adds.
     filters_.push_back(make_header_rules());
-    // The deadline comes after idempotency, because the default timeout limits the whole exchange if the
-    // request has an idempotency key.
+    // The deadline filter comes after idempotency, because it must know whether the request has an
+    // idempotency key. The default timeout limits the whole exchange only for requests with a key.
     filters_.push_back(make_deadline());
 
     require(filters_.size() < 32, "a FilterSet must have a bit for every filter");

@@ -1,5 +1,6 @@
-// Computes the time limit of an exchange: the smaller of the route's timeout and Outrider-Deadline-Ms. Only
-// trusted listeners honor that header. Each upstream attempt carries the time that remains at its start.
+// Computes the time limit of an exchange: the smaller of the route's timeout and the Outrider-Deadline-Ms
+// header. Only trusted listeners honor that header. Each upstream attempt tells the upstream how much time is
+// left when the attempt starts.
 #include "filters/limits/deadline.h"
 
 #include <algorithm>
@@ -29,9 +30,10 @@ std::optional<Duration> take_grpc_timeout(const Context& context) {
     return shortest;
 }
 
-// Returns whether the route's timeout limits the whole exchange. The default timeout does so only for a
-// request with an idempotency key, whose duplicates wait for it. For other requests, the default limits only
-// the wait until the request is sent upstream.
+// Returns whether the route's timeout limits the whole exchange. A configured timeout always does. The
+// default timeout does so only for a request with an idempotency key, because duplicates have to wait until
+// that request ends. For other requests, the default timeout limits only the wait until the request is sent
+// upstream.
 bool timeout_is_total(const Context& context) {
     return context.route->timeout.has_value() || context.key != nullptr;
 }

@@ -23,8 +23,8 @@ struct FieldRow {
 // reads this table.
 constexpr FieldRow kFieldTable[] = {
     {.kind = FieldKind::kAddress, .patterns = "x-forwarded-for forwarded"},
-    // These hold the request target from before a rewrite. They are content, although a later row matches
-    // x-envoy-*.
+    // These hold the request target from before a rewrite, so they count as content. This row must precede
+    // the row for x-envoy-*, which also matches them.
     {.kind = FieldKind::kContent, .patterns = "x-envoy-original-*"},
     // Tracing libraries send these.
     {.kind = FieldKind::kTrace,
@@ -158,7 +158,8 @@ bool is_for_every_client(std::string_view field_name) {
         "Signature-Input", "Trailer",
         // These count the rows of all clients.
         "X-ClickHouse-Progress", "X-ClickHouse-Summary",
-        // Like the trace headers, these echo the one request whose headers were used for the call.
+        // The batched call was sent with the headers of just one of its requests. Like the trace headers,
+        // these headers echo values from that one request.
         "Baggage", "X-ClickHouse-Query-Id",
         // InfluxDB quotes a rejected line in this header.
         "X-Influxdb-Error"};

@@ -2,14 +2,15 @@
 // Host and Date.
 //
 // An untrusted peer's forwarding headers and Outrider-* headers are dropped, so that the service can trust
-// what it reads. A trusted load balancer passes on most of its clients' headers unchecked, so only the two
-// that it writes itself are kept: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller and Outrider-Claim
-// are dropped whoever sent them. The caller must come from a certificate, and the claim from the sidecar that
-// claimed the idempotency key.
+// what it reads. From a trusted load balancer, only X-Forwarded-For and X-Forwarded-Proto are kept. The load
+// balancer writes those two itself, but copies most other headers from its clients unchecked. Outrider-Caller
+// and Outrider-Claim are dropped no matter who sent them. The caller's identity must come from a certificate,
+// and only the sidecar that claimed the idempotency key may write Outrider-Claim.
 //
-// The forwarding headers of a peer in pass_forwarded are "passed": they are forwarded unchanged, but Outrider
-// does not trust them. When a member of a leadership group forwards a request with passed headers to its
-// leader, it adds Outrider-Passed, so that the leader treats them as passed too.
+// If the listener's pass_forwarded setting covers a peer, that peer's forwarding headers are called "passed":
+// they are forwarded unchanged, but Outrider does not trust them. A member of a leadership group may forward
+// a request with passed headers to its leader. The member then adds Outrider-Passed, so that the leader also
+// treats those headers as passed.
 #include <algorithm>
 #include <optional>
 #include <string>
@@ -129,8 +130,9 @@ class Forwarding final : public Filter {
         append_peer(context, kept.forwarded_for_bytes, kept.passed);
         if (kept.passed && context.to_member) added.add(http::kPassedField, client_scheme(context));
 
-        // An added header could contradict a passed one. A request with passed headers therefore gets only
-        // what the service could not see otherwise: that the client used TLS, or the Host before a rewrite.
+        // A header that Outrider adds could contradict a passed header. So if the request has passed headers,
+        // X-Forwarded-Proto and X-Forwarded-Host are added only when they tell the service something that it
+        // could not see otherwise: that the client used TLS, or what the Host was before a rewrite.
         if (!kept.has_proto && (!kept.passed || (!context.to_member && client_scheme(context) == "https")))
             added.add("X-Forwarded-Proto", client_scheme(context));
         if (!context.caller.empty()) added.add(http::kCallerField, context.caller);
@@ -169,9 +171,9 @@ class Forwarding final : public Filter {
         return Continue{};
     }
 
-    // Appends the peer's address to X-Forwarded-For. `bytes` is the size of that header's kept values. If the
-    // peer is a proxy on a local network and its headers are `passed`, its address is omitted, because that
-    // address would make every client look local.
+    // Appends the peer's address to X-Forwarded-For. `bytes` is KeptFields::forwarded_for_bytes. The address
+    // is omitted if the peer is a proxy on a local network and its headers are passed. Appending that proxy's
+    // address would make every client look local to the service.
     static void append_peer(Context& context, std::size_t bytes, bool passed) {
         // When forwarding to the leader, always append the address, because the leader treats the last entry
         // as the peer.
@@ -224,16 +226,18 @@ class Forwarding final : public Filter {
     }
 
     // Returns true for an Outrider-Session header on a route without leader_guard. That header is kept even
-    // from an untrusted client, because a guarded route at a later hop needs it. The check for a dot excludes
-    // the control plane's header of the same name, whose value has no dot.
+    // from an untrusted client, because a guarded route at a later hop needs it. The control plane uses a
+    // different header with the same name, which must not match here. Its value has no dot, so this function
+    // requires a dot.
     static bool is_session_for_next_hop(const Context& context, const http::FieldRef& field) {
         if (!iequals(context.request->name(field), http::kSessionField)) return false;
         return context.route->leader_guard.empty() &&
                context.request->value(field).find('.') != std::string_view::npos;
     }
 
-    // Returns true for the headers that only this sidecar may write: those that the members of a leadership
-    // group send to each other and, on a route with leader_guard, those that the guard sets.
+    // Returns true for the headers that only this sidecar may write. These include the headers that the
+    // members of a leadership group send to each other. On a route with leader_guard, they also include the
+    // headers that the guard sets.
     static bool is_guard_field(const Context& context, const http::FieldRef& field) {
         const std::string_view name = context.request->name(field);
         return iequals(name, http::kMemberField) || iequals(name, http::kPassedField) ||

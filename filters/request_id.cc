@@ -1,7 +1,7 @@
-// Handles X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1). Every exchange has an
-// ID, which is the client's own if that is well-formed. The trace headers change only when this sidecar
-// begins a trace or records a span. Otherwise, the service's spans could get a parent span that is never
-// exported.
+// Handles X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1). Every exchange has a
+// request ID. The client's ID is used if it is well-formed. The trace headers are changed only when this
+// sidecar begins a trace or records a span. If the sidecar changed them for every request, the service's
+// spans could name a parent span that is never exported.
 #include <algorithm>
 #include <array>
 #include <bit>
@@ -117,10 +117,10 @@ class RequestId final : public Filter {
         }
     }
 
-    // An untrusted client chooses its own flags and trace ID, so neither may determine whether a span is
-    // recorded. A proxy in trust_forwarded does decide, by its "sampled" flag. If the sidecar decided by
-    // itself, some of that proxy's traces would lack the sidecar's spans, and other spans would belong to
-    // traces that nobody else records.
+    // Decides whether to record a span. An untrusted client chooses its own flags and trace ID, so the
+    // sidecar ignores both and samples at random. For a proxy in trust_forwarded, the sidecar follows the
+    // "sampled" flag. If the sidecar sampled independently of that proxy, some of the proxy's traces would
+    // lack the sidecar's spans, and other spans would belong to traces that nobody else records.
     static void continue_trace(Context& context, std::string_view incoming) {
         const bool sampled = context.trusted() || context.from_balancer
                                  ? is_sampled(incoming)

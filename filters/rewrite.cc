@@ -16,7 +16,9 @@ class Rewrite final : public Filter {
         const auto& rewrite = context.route->rewrite;
         if (!rewrite.host.empty()) context.authority = rewrite.host;
         if (rewrite.prefix && context.target != "*") {
-            // The new prefix replaces the matched one (whole segments), followed by exactly one slash.
+            // Replace the path segments that the route's prefix matched with the new prefix. A slash
+            // separates the new prefix from the rest of the path. For example, rewriting "/old" to either
+            // "/new" or "/new/" turns "/old/x" into "/new/x".
             const std::string_view path = context.target.substr(0, context.target.find('?'));
             std::string_view rest =
                 context.target.substr(prefix_size(context.route->match.path_prefix, path));

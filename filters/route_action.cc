@@ -22,7 +22,8 @@ class RouteAction final : public Filter {
         return Continue{};
     }
 
-    // A default port belongs to its scheme. A redirect from "example.com:80" to https must not keep the port.
+    // Removes a default port, which is right only for its own scheme. For example, a redirect from
+    // "example.com:80" to https must not keep port 80.
     static std::string_view without_default_port(std::string_view host) {
         for (const std::string_view port : {":80", ":443"}) {
             if (host.ends_with(port)) return host.substr(0, host.size() - port.size());
@@ -56,8 +57,9 @@ class RouteAction final : public Filter {
         const bool absolute = !host.empty() && (!settings.scheme.empty() || !settings.host.empty());
         bool needs_slash = false;
         if (!absolute) {
-            // "//evil.example/x" names another host (RFC 3986 section 4.2), and browsers read "\" as "/". The
-            // client's text after the matched prefix must not cause an open redirect (CWE-601).
+            // Collapse leading slashes and backslashes into one slash. A Location such as "//evil.example/x"
+            // names another host (RFC 3986 section 4.2), and browsers read "\" as "/". The client controls
+            // the path after the matched prefix, and could otherwise cause an open redirect (CWE-601).
             const std::size_t first = std::min(path.find_first_not_of("/\\"), path.size());
             needs_slash = first > 0;
             path.remove_prefix(first);

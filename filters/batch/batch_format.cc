@@ -12,9 +12,9 @@ namespace outrider::filters {
 
 namespace {
 
-// Returns true for the headers that frame a message or describe a connection. These are ignored in an
-// envelope, which is the object with `status`, `headers` and `body` that a service can return for each
-// request.
+// Returns true for the headers that frame a message or describe a connection. Such headers are ignored when
+// they appear in an envelope. An envelope is an object with `status`, `headers` and `body`, which a service
+// can return for each request of a batch.
 bool is_hop_by_hop(std::string_view name) {
     constexpr std::array<std::string_view, 8> kNames = {
         "Connection", "Content-Length", "Keep-Alive",        "Proxy-Connection",
@@ -92,8 +92,8 @@ Error wrong_count(std::size_t count, std::size_t items, std::string_view what) {
 }
 
 // Finds the request that a JSON-RPC response belongs to, and stores the response in that request's element of
-// `parts`, with the client's own id restored. Returns the request's index, or nothing if no request has that
-// id.
+// `parts`. In the batched call, each request's id was replaced by the request's position, so the client's
+// original id is put back. Returns the request's index, or nothing if the response matches no request.
 std::optional<std::size_t> take_response(dom::element element, std::string_view text,
                                          std::span<const BatchItem* const> items,
                                          std::vector<BatchSplitter::Part>& parts) {

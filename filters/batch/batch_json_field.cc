@@ -54,9 +54,9 @@ std::string rest_of(dom::object root, std::string_view text, std::string_view it
     return minified(rest);
 }
 
-// Returns the text of the response before the first result, and the text after the last result. Both omit the
-// `usage` member, and the second omits the closing brace, so that the caller can append each client's own
-// `usage`.
+// Returns the text of the response before the first result, and the text after the last result. Both texts
+// omit the `usage` member. The second text also omits the closing brace, so that the caller can append each
+// client's own `usage`.
 std::pair<std::string, std::string> frame_of(dom::object root, std::string_view text,
                                              std::string_view results) {
     std::string frame = "{";
@@ -238,9 +238,10 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     surplus_ = static_cast<std::ptrdiff_t>(array.size()) - static_cast<std::ptrdiff_t>(count);
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
-    // A second array with one element per item probably holds results too, and every client would get all of
-    // it. Look for such an array only in a call with a single request. Shared calls vary in size, so an
-    // unrelated array of fixed size would eventually match by chance.
+    // If the response has a second array with one element per item, that array probably holds results too. It
+    // would not be split, so every client would get the whole array. Look for such an array only if the call
+    // has a single request. Calls with several requests vary in size, so an unrelated array of fixed size
+    // would eventually match the number of items by chance.
     if (items.size() == 1 && has_other_array(*root, held, found.text, count))
         return Error{"the batch response has a second array with one element for each item"};
 

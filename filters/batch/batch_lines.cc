@@ -39,8 +39,8 @@ bool ends_statement(std::string_view body) {
 }
 
 // Removes the next section of an InfluxDB point (its series or its fields) from `line`, along with the spaces
-// that follow. A string may begin only as a field's value, and must end on the same line. Returns false for
-// any other quote, because servers disagree on its meaning.
+// that follow. A quoted string is allowed only as a field's value, and must end on the same line. Returns
+// false if a quotation mark breaks these rules, because servers disagree on how to read such a line.
 bool skip_section(std::string_view& line, bool has_strings) {
     bool quoted = false;
     bool at_value = false;

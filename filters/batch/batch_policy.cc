@@ -48,8 +48,9 @@ bool BatchQueue::arrive(const Member& member, Instant now) {
                                        [](const auto& one) { return one.first; });
     if (own == expected_.rend()) return true;
 
-    // Expect further requests from the connections that got their response at about the same time as this
-    // one, or later.
+    // This connection has sent a new request after getting its response. Other connections are likely to do
+    // the same soon if they got their responses at about the same time, or later. Add those connections to
+    // the crowd.
     const auto follows = [from = own->second - kPatience](const auto& one) { return one.second > from; };
     expected_.erase(std::next(own).base());
     crowd_ += static_cast<std::size_t>(std::ranges::count_if(expected_, follows));

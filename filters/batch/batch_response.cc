@@ -10,14 +10,15 @@ namespace outrider::filters {
 namespace {
 
 // Older versions of ClickHouse, such as Debian's, respond with 500 to a row that they cannot parse. The
-// response's body begins with the error code. Only the parser's codes are listed, because other errors may
-// occur after rows were written.
+// response's body begins with an error code. kCodes lists only the codes of parse errors, because other
+// errors may occur after rows were written.
 bool is_clickhouse_parse_error(std::string_view body) {
     constexpr std::string_view kPrefix = "Code: ";
     constexpr std::string_view kCodes[] = {"6",  "25", "26",  "27",  "32",  "38",  "41", "53",
                                            "69", "72", "117", "130", "131", "321", "376"};
     if (!body.starts_with(kPrefix) || body.find("DB::") == std::string_view::npos) return false;
-    // An unknown enum value has a generic error code, but only parse errors mention a row.
+    // If a row has an unknown enum value, ClickHouse reports a generic error code that is not in kCodes. The
+    // message still reveals a parse error, because only parse errors mention a row.
     if (body.find("(at row ") != std::string_view::npos) return true;
     body.remove_prefix(kPrefix.size());
     return contains(kCodes, body.substr(0, body.find_first_of(",.")));
@@ -31,8 +32,9 @@ AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_t
     if (second_try == SecondTry::kMayDouble)
         return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
 
-    // Splitting the call does not help with these statuses: all requests have the same credentials (401), a
-    // commit may still follow a 408, and a 429 asks for fewer calls.
+    // Splitting the call does not help with these statuses. After a 401, the halves would have the same
+    // rejected credentials. After a 408, the server may still commit the original call. A 429 asks for fewer
+    // calls, not more.
     const bool is_about_call = status == 401 || status == 408 || status == 429;
     const bool bad_item = bad_content || (status / 100 == 4 && !is_about_call) ||
                           (status == 500 && second_try == SecondTry::kSafe);

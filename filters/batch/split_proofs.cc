@@ -33,9 +33,9 @@ void SplitProofs::record(std::uint64_t target, const Response& response, Instant
     last_pause_ends_ = std::max(last_pause_ends_, proof.pause_ends);
 }
 
-// Evicts the targets that are not paused, or all targets if that frees too little. Evicting a proven target
-// is harmless, because its next response proves again that it can be batched. Forgetting a pause could make a
-// shared call fail.
+// Evicts the targets that are not paused. If that frees too little, evicts all targets. Evicting a proven
+// target is harmless, because its next response proves again that it can be batched. Paused targets are
+// evicted only as a last resort, because forgetting a pause could make a call with several requests fail.
 void SplitProofs::make_room(Instant now) {
     std::erase_if(proofs_, [now](const auto& one) { return now >= one.second.pause_ends; });
     if (proofs_.size() > kTargetsMax / 2) proofs_.clear();

@@ -114,8 +114,8 @@ idempotency::Digest content_digest(const Context& context, std::string_view body
     // authenticated.
     head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
 
-    // Pass `head` in place of the request target. The target is not needed here, because it is hashed into
-    // the key's digest anyway (idempotency_filter.cc).
+    // The second parameter is normally the request target, but `head` is passed instead. The target need not
+    // be hashed here, because delivery_key_of() in idempotency_filter.cc hashes it into the key's digest.
     return idempotency::request_fingerprint("POST", head,
                                             context.request->value_of(http::FieldId::kContentType), body);
 }

@@ -41,8 +41,8 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
         if (entry.kind != config::Selector::Kind::kCredentials) shared.push_back(value);
     }
 
-    // The identity's range key and partition key are added later, in the digests that the idempotency layer
-    // computes.
+    // These digests omit identity.range_key and identity.partition_key. The idempotency layer later hashes
+    // those two values into digests of its own.
     const RequestIdentity identity = identity_of(context);
     return {.digest = idempotency::sender_key_digest({identity.host, identity.caller, sender_scope},
                                                      settings.key_namespace, key),
@@ -52,8 +52,8 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
 
 // Returns the digests for a webhook delivery, or for content-based deduplication. The digests cover
 // everything that selects the service's handler, including the exact spelling of the target. Otherwise, an
-// attacker could send the same key to a handler that responds with 200 to everything, and the real request
-// would then be dropped as a duplicate.
+// attacker could first send the same key to another handler, one that responds with 200 to everything. The
+// real request would then be dropped as a duplicate.
 IdempotencyKey delivery_key_of(const Context& context, const config::IdempotencySettings& settings,
                                std::string_view key) {
     const std::string_view text = context.arena->copy(key);
@@ -73,8 +73,8 @@ IdempotencyKey delivery_key_of(const Context& context, const config::Idempotency
     return {.digest = digest, .shared = digest, .text = text};
 }
 
-// Returns every value of the idempotency key's header. A client chooses its own key, so unlike the headers in
-// the scope, this header is read even from an untrusted peer.
+// Returns every value of the header `name`, which holds the idempotency key. Unlike the headers in the
+// route's `scope`, this header is read even from an untrusted peer, because clients choose their own keys.
 std::vector<std::string_view> lines_of(const Context& context, std::string_view name) {
     std::vector<std::string_view> lines;
     for (const http::FieldRef& field : context.request->all()) {
@@ -152,8 +152,9 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
                         const std::optional<idempotency::Digest>& end_user = {}) {
     if (context.request->upgrade)
         return refuse_malformed_key(context, "A connection upgrade cannot have an idempotency key.");
-    // Webhook mode cannot work with gRPC. It takes any 2xx for a success, but a failed gRPC call also has
-    // status 200. It also replays only the status, and a gRPC response without a message is invalid.
+    // Webhook mode cannot work with gRPC, for two reasons. The mode treats any 2xx as a success, but a failed
+    // gRPC call also has status 200. The mode also replays only the status, but a gRPC response without a
+    // message is invalid.
     if (context.grpc && settings.webhook())
         return refuse_malformed_key(context, "A gRPC call cannot be a webhook delivery.");
 
@@ -200,7 +201,7 @@ FilterStatus read_key_field(Context& context, const config::IdempotencySettings&
 
 // Reads a key of any other form: from the query, from the body, from several parts, or from a webhook.
 FilterStatus read_key_parts(Context& context, const config::IdempotencySettings& settings) {
-    // FilterLayer sets this reason if it could not buffer the body.
+    // FilterLayer has already set `why_keyless` if it could not buffer the body.
     if (!context.why_keyless.empty()) return Continue{};
     // Do not ask for the body of a gRPC stream or a tunnel, which may never end and holds no JSON.
     if (settings.key_in_body() && context.body == nullptr && !context.grpc && !context.request->upgrade)

@@ -28,8 +28,9 @@ RateScale::RateScale(double rate, std::uint32_t burst) : burst_(burst) {
         ++token_bits_;
     }
 
-    // A second now has between 2^27 and 2^29 ticks. Multiplied by 2^24, that number fits in 53 bits, so the
-    // conversion loses at most the last bit of `rate`.
+    // A second now has between 2^27 and 2^29 ticks. Keep 24 fractional bits of that number. The result fits
+    // in 53 bits, the precision of a double, so converting it to an integer loses at most the last bit of
+    // `rate`.
     const auto ticks_per_second =
         static_cast<std::uint64_t>(std::ldexp(rate, static_cast<int>(token_bits_) + 24));
     const Wide ratio = (static_cast<Wide>(ticks_per_second) << 40) / 1'000'000'000;
@@ -52,7 +53,7 @@ Duration RateScale::until(std::uint64_t ticks_then, Instant now) const {
 
 RateDecision RateBucket::take(const RateScale& scale, Instant now) {
     const std::uint64_t ticks = scale.ticks(now);
-    // The value can exceed ticks + burst() only if the clock went backward.
+    // full_at_ can exceed ticks + burst() only if the clock went backward.
     const std::uint64_t full_at = std::clamp(full_at_, ticks, ticks + scale.burst());
 
     RateDecision decision;
@@ -106,8 +107,9 @@ void RateTable::sweep(std::uint64_t now_ticks) {
     }
 }
 
-// Backward-shift deletion: later entries move up, but never before their home slot (Knuth, TAOCP volume 3,
-// section 6.4, algorithm R). There are no tombstones, so lookups do not slow down over months.
+// Deletes by shifting later entries back into the hole. An entry never moves before its home slot, which is
+// the slot that its hash selects (Knuth, TAOCP volume 3, section 6.4, algorithm R). This leaves no
+// tombstones, so lookups do not slow down over time.
 void RateTable::erase(std::size_t slot) {
     --keys_;
     std::size_t hole = slot;

@@ -18,9 +18,10 @@ constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 // many more connections the request tries.
 constexpr std::uint8_t kUnprocessedMax = 4;
 
-// Limits the resends outside the retry budget that follow a possible execution. A request can crash the
-// service. Behind a port forwarder, a crash looks like an endpoint that refuses connections, so without this
-// limit, one request could crash the service again and again.
+// Limits how often a request that may have been executed is resent without using the retry budget. The limit
+// is needed because the request itself may crash the service. Behind a port forwarder, such a crash looks
+// like an endpoint that refuses connections, which causes a resend. Without this limit, one request could
+// crash the service again and again.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 
 // An endpoint that turns out to belong to another service is taken out of use. This limits the resends in
@@ -94,7 +95,9 @@ Step after_misdirection(const CallHistory& history, const AttemptResult& result,
     return resend(ResendReason::kMisdirected, Duration(0));
 }
 
-// A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7).
+// Handles a request that an HTTP/2 server did not process. For example, a request had no effect if its stream
+// was reset with REFUSED_STREAM, or if its stream ID is above the last ID in a GOAWAY frame (RFC 9113 section
+// 8.7).
 Step after_unprocessed(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     if (result.end == AttemptEnd::kHeadTooLarge) return fail(ResendReason::kWouldFailAgain);
@@ -141,10 +144,11 @@ Step after_failure(const CallHistory& history, const AttemptResult& result, cons
     if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
     if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, result, call);
 
-    // First try the resends that do not use the retry budget. A reset gets such an implicit retry mainly
-    // because the upstream may have closed an idle connection. That cannot explain the reset of a new
-    // connection, so a route with [route.retry] handles that case by its own rules, unless the upstream
-    // deduplicates the request.
+    // First try the resends that do not use the retry budget. One of them is the implicit retry after a
+    // reset, which exists mainly because the upstream may have closed an idle connection. A new connection
+    // was never idle, so if the route has [route.retry], the reset of a new connection is left to those
+    // rules. The exception is a request that the upstream deduplicates, which may always get the implicit
+    // retry.
     const bool may_retry_implicitly = result.reused || result.returned || call.deduplicated || !route;
     Step step = fail(ResendReason::kNotListed);
     if (result.delivery == Delivery::kUnprocessed) {
@@ -185,14 +189,15 @@ Step after_probed_failure(const CallHistory& history, AttemptResult result, cons
     const Step step = after_failure(history, result, call, route);
     if (result.probe != Probe::kPending || (call.time_left && *call.time_left <= kProbeTime)) return step;
     if (step.action == Step::Action::kFail) return resent_if_refusing ? await_probe() : step;
-    // A request has only one implicit retry, so wait for the probe instead of wasting it on an endpoint that
-    // is refusing connections.
+    // A request gets only one implicit retry. If that retry would go to the same endpoint, wait for the
+    // probe's result first, so that the retry is not wasted on an endpoint that is refusing connections.
     const bool same_endpoint = step.reason == ResendReason::kImplicitRetry && !call.other_endpoint;
     return same_endpoint && !call.hold_over ? await_probe() : step;
 }
 
-// Returns true if the request is resent because its replica is down. That resend does not use the retry
-// budget, because the calls that were in flight when the replica died may have used it up.
+// Returns true if the request should be resent to another replica because its own replica is down. That
+// resend does not use the retry budget, because the calls that were in flight when the replica died may have
+// used up the budget.
 bool goes_to_other_replica(const CallHistory& history, const AttemptResult& result,
                            const CallSituation& call) {
     if (!result.replica_down || !call.deduplicated || !call.other_endpoint) return false;
@@ -202,7 +207,8 @@ bool goes_to_other_replica(const CallHistory& history, const AttemptResult& resu
 // Decides whether a response is delivered, or is discarded for a retry.
 Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                     const std::optional<RouteRetry>& route) {
-    // A retry would close the connection that holds the client's login, and would get 401 on a new one.
+    // With NTLM or Negotiate, the client's login belongs to this connection. A retry would close the
+    // connection, and would get 401 on a new one.
     if (call.pinned) return accept(ResendReason::kPinned);
     if (goes_to_other_replica(history, result, call)) return resend(ResendReason::kReplicaDown, Duration(0));
 

@@ -17,8 +17,9 @@ double tokens_max(double per_second) {
     return per_second > 0 ? std::max(1.0, per_second) : 0.0;
 }
 
-// Increments a bucket and its sum. The bucket saturates, because after an overflow the sum would never return
-// to 0. That takes 2^32 calls while the clock stands still.
+// Increments a bucket's count and the sum over all buckets. The count stops at its maximum, because after an
+// overflow the sum would never return to 0. Reaching the maximum takes 2^32 calls while the clock stands
+// still.
 void count(std::uint32_t& in_bucket, std::uint64_t& sum) {
     if (in_bucket == std::numeric_limits<std::uint32_t>::max()) return;
     ++in_bucket;
@@ -80,8 +81,8 @@ bool RetryBudget::try_retry(Instant now) {
     const bool granted = try_own(now);
     if (!floor_) return granted;
 
-    // `floor_` is a minimum retry rate that several budgets share. Call it even if this budget has granted
-    // the retry, because it must count those retries too.
+    // `floor_` grants retries from a minimum retry rate that several budgets share. Call `floor_` even if
+    // this budget has already granted the retry, because the shared rate must count that retry too.
     const bool floor_allows = floor_(now, granted);
     if (floor_allows && !granted) {
         count_retry(now);

@@ -14,8 +14,9 @@ namespace {
 // Draws one of the usable endpoints other than `except`, each with the same probability.
 std::optional<std::size_t> draw_usable(std::size_t count, Usable usable, Random& random,
                                        std::optional<std::size_t> except = {}) {
-    // With half of the endpoints usable, all 16 draws miss once in 65,536 picks. With far fewer usable
-    // endpoints, one pass over all is cheaper than further draws.
+    // Try a few random draws before making a pass over all endpoints. If half of the endpoints are usable,
+    // the chance that all 16 draws miss is 1 in 65,536. If far fewer are usable, one pass is cheaper than
+    // further draws.
     constexpr int kDrawsBeforePass = 16;
     if (count == 0) return std::nullopt;
     for (int i = 0; i < kDrawsBeforePass; ++i) {
@@ -134,8 +135,9 @@ class Maglev final : public Balancer {
     }
 
     // Picks an endpoint for a key whose own endpoint is unusable. The same key and the same usable endpoints
-    // always give the same result. First the key is hashed again, up to kTries times. Then rendezvous hashing
-    // takes the usable endpoint with the highest score, which needs one pass.
+    // always give the same result. First, the key is rehashed and looked up in the table, up to kTries times.
+    // If that finds no usable endpoint, rendezvous hashing is used: one pass gives each usable endpoint a
+    // score for this key, and the highest score wins.
     std::optional<std::size_t> pick_other(std::uint64_t hash, Usable usable) const {
         constexpr int kTries = 16;
         std::uint64_t key = hash;

@@ -14,8 +14,8 @@ ClaimTransition next_claim_state(ClaimState state, ClaimEvent event) {
         return ClaimTransition{{phase, state.plan, state.displaced}, effect};
     };
     // A request that has not been sent yet may hold its claim only for a limited time (claim_state.h). Extend
-    // that time only while the request is next in line. Otherwise, attempts that keep failing to connect
-    // could hold the claim indefinitely.
+    // that time only while the request is the next one to be sent (kSendSoon). If the time were always
+    // extended, a request whose attempts keep failing to connect could hold its claim indefinitely.
     const ClaimEffect hold = state.plan == kSendSoon ? kExtendHold : kLimitHold;
     const ClaimTransition with_claim = go(kHeld, state.plan == kSendNow ? kNone : hold);
     const ClaimTransition without_claim =

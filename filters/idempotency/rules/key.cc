@@ -212,8 +212,8 @@ std::string join_key(std::span<const std::string> values) {
 }
 
 bool is_random_uuid(std::string_view key) {
-    // V is the UUID's version (4 or 7). N holds its variant, which must be the standard one for V to mean a
-    // version.
+    // V is the UUID's version, which must be 4 or 7. N holds the UUID's variant. The variant must be the
+    // standard one, because other variants do not store a version at V.
     constexpr std::string_view kLayout = "xxxxxxxx-xxxx-Vxxx-Nxxx-xxxxxxxxxxxx";
     return std::ranges::equal(kLayout, key, [](char place, char c) {
         std::string_view allowed = "0123456789abcdef";

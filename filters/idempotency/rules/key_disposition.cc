@@ -13,9 +13,9 @@ constexpr KeyDisposition kUnknown{.state = KeyDisposition::State::kUnknown};
 constexpr int kGrpcCanceled = 499;
 constexpr int kGrpcDeadlineExceeded = 504;
 
-// Decides what happens to the idempotency key if the response will not be stored. Returns nullopt for any
-// other response. This decision needs only the response headers, so a stalled or unread body cannot keep such
-// a key claimed.
+// Some responses are never stored, such as those that mean "not executed". For such a response, returns what
+// happens to the idempotency key. Returns nullopt for any other response. The decision needs only the
+// response headers, so the key does not stay claimed while the body is stalled or unread.
 std::optional<KeyDisposition> after_refusal(const OwnerResponse& response, KeyPolicy policy) {
     if (response.in_flight_upstream) return kFreed;
     if (policy == KeyPolicy::kContent) return response.status >= 400 ? std::optional(kFreed) : std::nullopt;
@@ -37,14 +37,14 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
     if (response.grpc_status == kGrpcCanceled || response.grpc_status == kGrpcDeadlineExceeded)
         return after_break(response, policy);
 
-    // Several anonymous users can share one key, and only the stored response records which of them may get
-    // it (content_copies.h). If the response is too large to store, release the key. Otherwise, the other
-    // users' requests would be rejected.
+    // Several anonymous users can share one key. A response that changes the cookie is meant for only one of
+    // them, and the stored response is the only record of which one (content_copies.h). If the response is
+    // too large to store, release the key. Otherwise, the other users' requests would be rejected.
     if (policy == KeyPolicy::kContent && response.changes_cookie && response.too_large) return kFreed;
 
-    // A redirect may follow a committed change, or may just lead to a login page. On an exactly-once route,
-    // report it as a rejection: the store checks for the service's mark, which shows whether anything was
-    // committed.
+    // A redirect does not show whether anything was committed: it may follow a successful change, or may just
+    // lead to a login page. On an exactly-once route, report the redirect as a rejection. The store then
+    // checks for the service's mark, which shows whether anything was committed.
     const bool exactly_once = policy == KeyPolicy::kExactlyOnce;
     const int result = response.grpc_status.value_or(response.status);
     const bool rejected = is_rejection(result) || (exactly_once && result / 100 == 3);
@@ -71,10 +71,11 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
 // Handles a response whose client has left, and which cannot be stored. Returns what happens to the key if
 // Outrider should close the response, or nullopt if the response must stay open.
 //
-// Only a 2xx stream is closed, because it may never end. Its key normally counts as done: clients often
-// disconnect from streams, and an unknown outcome would alert the operator each time. Any other response ends
-// by itself, and its handler may not commit until then. Webhook mode never closes a response here, because it
-// does not store the body anyway.
+// Only a stream with a 2xx status is closed, because a stream may never end. The key of a closed stream
+// normally counts as done, because clients often disconnect from streams, and an unknown outcome would alert
+// the operator each time. Any other response stays open: it will end by itself, and its handler may not
+// commit before then. Webhook mode never closes a response here, because that mode does not store bodies
+// anyway.
 std::optional<KeyDisposition> when_unwanted(OwnerResponse response, KeyPolicy policy) {
     if (!response.is_stream || response.status / 100 != 2 || policy == KeyPolicy::kWebhook)
         return std::nullopt;

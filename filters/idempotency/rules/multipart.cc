@@ -8,7 +8,7 @@
 namespace outrider::idempotency {
 namespace {
 
-// The RFC allows 70 characters. Servers accept more, so some clients send more.
+// RFC 2046 limits a boundary to 70 characters. Servers accept longer boundaries, so some clients send them.
 constexpr std::size_t kBoundaryMax = 256;
 
 // Returns the offset of the ';' that ends the first parameter, or the size of `text`.
@@ -22,7 +22,7 @@ std::size_t parameter_end(std::string_view text) {
     return std::min(at, text.size());
 }
 
-// Returns true if `text` has only transport padding before its first line break or its end.
+// Returns true if `text` has only spaces and tabs before its first line break or its end.
 bool ends_line(std::string_view text) {
     text.remove_prefix(std::min(text.find_first_not_of(" \t"), text.size()));
     return text.empty() || text.starts_with("\r\n");

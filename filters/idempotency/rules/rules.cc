@@ -13,8 +13,8 @@ bool same_request(const KeyState& key, const KeyedRequest& request) {
            key.operation == request.end_user.value_or(request.operation);
 }
 
-// Returns Wait or Conflict for a duplicate. The wait ends no later than `wake_at`, the time at which the
-// result changes even without a report from the owner.
+// Returns Wait or Conflict for a duplicate. The wait ends no later than `wake_at`. At that time, the
+// duplicate's result changes even if the key's owner (the request that claimed it) has reported nothing.
 ClaimResult evaluate_in_flight(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
                                Instant wake_at = Instant::max()) {
     if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight};
@@ -159,12 +159,13 @@ bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now) {
 }
 
 OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now) {
-    // A key that is done without a status was resolved as executed by an operator.
+    // If a key is done but has no status, an operator has resolved it as executed.
     const bool resolved = phase_at(key, now) == KeyPhase::kDone && key.status == 0 && key.owner == owner;
     if (!resolved && !may_settle(key, owner, now)) return {};
 
-    // A rejection normally means that nothing took effect. That is uncertain if the request was executed
-    // before, and false if an operator has resolved the key as executed.
+    // A rejection normally means that the request had no effect. After a re-execution, that is uncertain,
+    // because the earlier execution may have had an effect. If an operator has resolved the key as executed,
+    // the request did have an effect. In both cases, do not record the response as a rejection.
     if (key.reexecution || resolved) completion.rejected = false;
 
     if (key.ttl_from_response && now < key.attempt_end) {
@@ -183,9 +184,9 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     if (key.reexecution) {
-        // This claim was for a second execution, so the key goes back to the first execution's unknown
-        // outcome. Unless executions may overlap, this claim was granted only after the first attempt had
-        // ended, so move attempt_end back to the time of the claim.
+        // The released claim was for a second execution. The first execution's outcome is still unknown, so
+        // the key returns to that state. Unless executions may overlap, the first attempt had already ended
+        // when this claim was granted. In that case, move attempt_end back to the time of this claim.
         key.phase = KeyPhase::kUnknown;
         key.reported = true;
         if (!key.overlaps) key.attempt_end = key.claimed;

@@ -150,8 +150,9 @@ std::vector<ReleasedRecord> IdempotencyTable::invalidate(const Digest& end_user,
             continue;
         }
 
-        // The key is still in flight, so only flag it. No log record is needed yet: the response's record
-        // will include the flag, and a restart before then leaves no response to replay.
+        // The key is still in flight, so keep it and only set its flag. The flag need not be written to the
+        // log yet, because the record that stores the response will include it. If the process restarts
+        // before that record is written, there is no response to replay anyway.
         untrack(entry);
         state.invalidated = true;
         track(entry);
@@ -330,14 +331,16 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         evict_oldest_response();
 }
 
-// Notes that the log may hold a response that is no longer needed, so that its segment gets deleted. This
-// applies to every completed key, because a response that was evicted from memory may still be in the log.
+// Notes that the log may hold a response that is no longer needed, so that the log segment with that response
+// gets deleted. This is done even for a completed key without a response in memory, because an evicted
+// response may still be in the log.
 void IdempotencyTable::note_dead_response(const Node& node) {
     if (node.state.phase == KeyPhase::kDone)
         newest_dead_response_ = std::max(newest_dead_response_, node.position);
 }
 
-// The list is ordered by position. The key located last is always the newest, so no search is needed.
+// The list is ordered by position in the log. Keys are linked in the order in which their records were
+// written, so `entry` always belongs at the newest end, and no search is needed.
 void IdempotencyTable::link_newest(Entry& entry, std::uint64_t position) {
     require(newest_ == nullptr || position >= newest_->second.position, "keys must be located in log order");
     unlink(entry);

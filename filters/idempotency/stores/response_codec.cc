@@ -77,7 +77,8 @@ std::optional<std::string> decompressed(std::string_view frame) {
     return content;
 }
 
-// Returns the values to which a ciphertext is bound.
+// Returns the context that is hashed into a response's cipher key. The ciphertext can therefore be decrypted
+// only with the same flags, status and idempotency key.
 std::string binding_of(char flags, std::uint16_t status, const Digest& key) {
     std::string status_bytes(sizeof status, '\0');
     store_little(status_bytes.data(), status);

@@ -18,7 +18,7 @@ namespace {
 constexpr const char* kArchiveHeadName = "archive";
 // A load may take seconds, so a failed one is retried less often than other work.
 constexpr Duration kLoadRetryInterval = std::chrono::seconds(15);
-// A failed read is reported for this long, so that several status polls see it.
+// A failed read stays in the store's status for this long, so that several status polls see it.
 constexpr Duration kReadProblemTime = std::chrono::seconds(15);
 
 // One call of maintain() deletes at most this many files, because requests wait while it runs.
@@ -135,7 +135,8 @@ Result<void> Archive::load_summaries() {
     for (const std::uint64_t id : ids) {
         const Result<void> loaded = load_summary(id, names);
         if (loaded) continue;
-        // Do not keep the pack without its summary, because it would appear to have expired.
+        // Drop the pack from packs_. Its expiry time is in the unreadable summary, so the pack would
+        // otherwise appear to have expired, and would be deleted.
         packs_.erase(id);
         result = unreadable_pack(files_of(id), loaded.error());
     }
@@ -149,7 +150,8 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
     };
     const Result<PackSummary> summary = files.read_summary();
     // A pack without its key file is usually left over from a crash, and is deleted. But keep the pack if its
-    // index is intact, because the index alone keeps retries from being executed.
+    // index is intact. The index still shows which keys were used, which is enough to keep their retries from
+    // being executed.
     if (!has(PackFiles::kKeys)) {
         const Result<void> verified = verify_pack_index(files, summary);
         if (!verified && !is_damage(verified.error())) return verified.error();
@@ -212,10 +214,11 @@ void Archive::follow_wall_clock(const ClockAnchor& now) {
     if (step > -kClockStep) lower_offset_at_.reset();
     if (std::chrono::abs(step) < kClockStep) return;
 
-    // The wall clock was set back, which lowers its offset from the archive's clock. Suppose that the lower
-    // offset were saved, and the wall clock were corrected while the process is down: the existing keys would
-    // then expire early. So keep the old, higher offset until those keys have expired. At worst, it makes
-    // them expire late.
+    // A negative step means that the wall clock was set back, so its offset from the archive's clock has
+    // dropped. Do not save the lower offset until the existing keys have expired. After a restart, the
+    // archive's clock is computed as the wall clock minus the saved offset. If the wall clock were corrected
+    // while the process is down, the lower offset would put the archive's clock ahead, and the keys would
+    // expire early. The old, higher offset can only make them expire late.
     if (step < Duration{} && !packs_.empty()) {
         if (!lower_offset_at_) lower_offset_at_ = totals_.last_expiry;
         if (now.instant < *lower_offset_at_) return;

@@ -39,9 +39,9 @@ std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
     return cursor;
 }
 
-// Returns true if `other` is a rejection that `entry`, a later request with the same key, has replaced. Claim
-// times decide which is later. Generation numbers only break ties, because they may start over after a
-// restart.
+// Returns true if `other` is a rejection and `entry` has replaced it. Both entries have the same key. If both
+// are rejections, the one that was claimed later replaces the other. Generation numbers only break ties,
+// because they may start over after a restart.
 bool replaces_rejection(const ArchivedKey& entry, const ArchivedKey& other) {
     if (!other.state.rejected) return false;
     return !entry.state.rejected || std::pair(entry.state.claimed, entry.state.owner.generation) >
@@ -58,14 +58,16 @@ std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request
         if (is_damage(error))
             return OutcomeUnknown{.why = UnknownReason::kRestart, .until = claim_request.now + policy.ttl};
         report(error, claim_request.now);
-        // Until the archive is loaded, nothing is known about this key, so on_store_error decides.
+        // Until the archive is loaded, nothing is known about this key. Report a store failure, which the
+        // route handles according to its on_store_error setting.
         if (!loaded_) return StoreFailed{};
 
         read_problem_ = error.message;
         read_failed_at_ = claim_request.now;
-        // A pack probably has this key, so StoreFailed is unsafe: on_store_error could let the request
-        // execute again. Report a conflict, although nothing is in flight. That makes the client retry, and
-        // the disk may work by then.
+        // A pack probably has this key, so the request was probably executed before. StoreFailed is then
+        // unsafe, because the route's on_store_error setting could forward the request again. Report a
+        // conflict instead, although nothing is in flight. A conflict makes the client retry, and the disk
+        // may work by then.
         return Conflict{.why = ConflictReason::kInFlight};
     };
 
@@ -75,8 +77,8 @@ std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request
         return archived.rejected && (key_in_table || would_forward(archived, claim_request, policy));
     };
     if (own->empty() || yields(own->front().state)) {
-        // The same request may have come with other credentials. It then has another key, but the same
-        // operation (rules/key.h).
+        // The same request may have been sent earlier with other credentials. The earlier request would then
+        // be stored under another key, but with the same operation digest (rules/key.h).
         const auto holders = find(claim_request.request.operation, claim_request.now, kByOperation);
         if (!holders) return unreadable(holders.error());
         if (holders->empty()) return std::nullopt;
@@ -117,10 +119,10 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
     auto candidates = filter_.candidates(hash);
     std::ranges::sort(candidates, std::greater(), last_claim_of);
 
-    // Stop at the packs that are older than an entry already found. Otherwise, a client could slow down the
-    // search by getting one key rejected again and again, which leaves an entry in every pack. The margin of
-    // two clock steps still finds a second copy of the same entry, whose time can differ slightly after a
-    // restart.
+    // Search the newest packs first, and stop at the first pack that is older than an entry already found.
+    // Otherwise, a client could slow down the search by getting one key rejected again and again, which
+    // leaves an entry in every pack. The cutoff has a margin of 2 * kClockStep. An entry can be archived
+    // twice, with slightly different times after a restart, and the margin lets the search find both copies.
     Instant replaced_before = Instant::min();
     for (const std::uint64_t pack_id : candidates) {
         if (search == Search::kNewest && last_claim_of(pack_id) < replaced_before) break;
@@ -135,8 +137,8 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
             const Digest& stored = section == kByKey ? key->id : key->state.operation;
             if (stored != digest) continue;
             replaced_before = std::max(replaced_before, key->state.claimed - 2 * kClockStep);
-            // A failure can leave several entries for one key. Callers use the first entry, so one that can
-            // be replayed goes to the front.
+            // A failure can leave several entries for one key. Callers use the first entry, so put an entry
+            // that has a response at the front.
             const auto place = key->response ? found.begin() : found.end();
             found.insert(place, std::move(*key));
         }

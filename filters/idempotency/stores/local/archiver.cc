@@ -12,8 +12,9 @@ namespace {
 constexpr std::uint64_t kFilesInMemory = 16;
 constexpr std::uint64_t kFilesOnDisk = 64;
 
-// The log uses four segments plus three times the table's size (local/engine.h). The remaining reserve is for
-// a pack that is being written, and for rounds that exceed these limits.
+// These constants size the disk space that is reserved for the log. The log itself needs four segments plus
+// three times the table's size (local/engine.h). The other twelve files' worth of space is for a pack that is
+// being written, and for batches of commands that take the log beyond that size.
 constexpr std::uint64_t kLogReserveFiles = 16;
 constexpr std::uint64_t kLogBytesPerTableByte = 3;
 
@@ -75,7 +76,8 @@ std::optional<Instant> Archiver::next_due() const {
 
 // ---- From the table into the archive ----------------------------------------------------------------------
 
-// The log is deleted in whole segments, so a restart recovers some keys that are already in the archive.
+// Removes the keys that are already in the archive from the table. A restart can recover such keys from the
+// log, because an archived key's record stays there until its whole segment is deleted.
 void Archiver::drop_archived_keys() {
     std::vector<std::pair<Digest, Generation>> archived;
     table_.visit_oldest([&](const Digest& key, const KeyState& state) {
@@ -171,14 +173,15 @@ void Archiver::measure_disk(std::uint64_t log_bytes) {
     const Volume volume = measured.value_or(Volume{.free_bytes = 2 * kDiskBytesMax});
     room_bytes_ = volume.free_bytes + log_bytes + archive_.totals().bytes() + archive_.totals().garbage_bytes;
 
-    // The available space also limits a configured max_disk. Without that setting, the store uses half of the
-    // space.
+    // If max_disk is set, the store may use that much, but no more than the available space. If max_disk is
+    // not set, the store may use half of the available space.
     const auto limit_within = [&](std::uint64_t space) {
         return std::min(setting, std::max(configured ? space : space / 2, kDiskBytesMin));
     };
 
-    // In a storage pool, as with ZFS, other files reduce the reported capacity, so keep the largest value
-    // seen. Only seven eighths of it count, because even an empty file system uses part of its capacity.
+    // In a storage pool, as with ZFS, other files reduce the capacity that the file system reports, so keep
+    // the largest capacity seen so far. Only seven eighths of that capacity count as usable, because even an
+    // empty file system has some overhead.
     if (measured) volume_bytes_ = std::max(volume_bytes_, volume.used_bytes + volume.free_bytes);
     disk_bytes_max_ = limit_within(room_bytes_);
     unshared_bytes_max_ = std::max(disk_bytes_max_, limit_within(volume_bytes_ / 8 * 7));
@@ -219,13 +222,13 @@ void Archiver::enforce_limits() {
     }
 
     const std::uint64_t room = std::max(table_room, table_reserve());
-    // A restart may recover more than fits in the table. New keys are rejected in that state, because they
-    // would evict responses that are waiting to be archived.
+    // After a restart, the keys recovered from the log may exceed the table's memory limit. Reject new keys
+    // until the backlog is archived, because new keys would evict responses that have not been archived yet.
     const bool awaits_packs = backlog != 0 && table_.bytes() > room;
     table_.set_room({room}, why_full_.empty() && !awaits_packs);
 
-    // Limit the keys of content-based deduplication to a fixed share of the table. They are never archived,
-    // so a client that poses as many users could otherwise fill the table.
+    // Limit the keys of content-based deduplication to a fixed share of the table. Those keys are never
+    // archived, so without a limit, a client that poses as many users could fill the table.
     table_.set_room_for_end_users(2 * file_bytes());
 }
 

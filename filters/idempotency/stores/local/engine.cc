@@ -13,8 +13,9 @@ namespace {
 
 constexpr std::size_t kBucketsMax = std::size_t{4} << 20;
 
-// A round "moves" keys by appending their records to the log again (engine.h). It moves about this many
-// bytes, plus the size of the previous round's records.
+// A round (one batch of commands) "moves" old keys by appending their records to the log again, so that old
+// segments can be deleted (engine.h). Each round moves about this many bytes, plus as many bytes as the
+// previous round's commands wrote.
 constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;
 
 // A key may outlive its TTL by this much, to allow for a late response.
@@ -22,7 +23,8 @@ constexpr Duration kLateTime = std::chrono::seconds(60);
 constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
 constexpr int kSegmentsPerTtl = 24;
 // A sweep moves the live keys out of a segment that holds an expired response, so that the segment can be
-// deleted. That may rewrite every key, so this delay keeps sweeps rare even with a short TTL.
+// deleted. A sweep may have to rewrite every key. This extra delay before each sweep keeps sweeps rare even
+// with a short TTL.
 constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
 // When a memory store is full, it evicts only keys that are older than this.
@@ -59,8 +61,9 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
     return largest;
 }
 
-// Returns the table's memory limit during recovery, which may exceed max_memory. The log may have been
-// written with a larger max_memory, and its responses need the extra memory only until they are archived.
+// Returns the table's memory limit during recovery. This limit may exceed max_memory, because the log may
+// have been written with a larger max_memory. The extra memory is needed only until the recovered responses
+// are archived.
 Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<Bytes> memory_limit,
                          std::uint64_t other_bytes) {
     if (!memory_limit) return std::max(settings.max_memory, config::StoreSettings{}.max_memory);
@@ -71,8 +74,8 @@ Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<By
 RoundLimits limits_of(const config::StoreSettings& settings) {
     RoundLimits limits;
     limits.table.bytes_max = settings.max_memory;
-    // Size the table for half of the keys that would fit without responses. That costs 1 to 2% of max_memory,
-    // and the table never has to pause to grow.
+    // Size the hash table for half as many keys as would fit into max_memory if they had no responses. The
+    // buckets then cost 1 to 2% of max_memory, and the table never has to pause to grow.
     limits.table.keys_expected =
         std::min<std::size_t>(kBucketsMax, settings.max_memory.value / (2 * IdempotencyTable::key_bytes()));
     limits.waiting_max = settings.max_waiting;
@@ -272,16 +275,17 @@ Duration LocalEngine::segment_age_max(Instant now) const {
     return std::max(longest_ttl / kSegmentsPerTtl, kSegmentAgeMin);
 }
 
-// Runs the planned sweep if it is due, and plans the next one. A response that expires just after a sweep was
-// planned stays in the log until the sweep after that.
+// Runs the planned sweep if it is due, and plans the next one. A sweep covers only the responses that had
+// expired when it was planned. A response that expires later stays in the log until the following sweep.
 void LocalEngine::sweep(Instant now) {
     const wal::Wal& segments = log_->write_ahead_log();
     const auto vacate = [&](wal::Index record) {
         if (const auto end = segments.end_of_segment(record)) rounds_->move_below(end->value);
     };
 
-    // Move the keys out of a damaged segment, so that it can be deleted. If the damage was found when the log
-    // was reopened, the move also restores those keys.
+    // Move the keys out of a damaged segment, so that the segment can be deleted. If the damage was found
+    // when the log was reopened after a write error, the table still has the keys whose records were lost.
+    // Moving those keys puts them back into the log.
     if (!log_->recovery().damaged.empty()) vacate(log_->recovery().damaged.back().segment);
 
     if (sweep_ && sweep_->record >= segments.first_index()) {
@@ -295,10 +299,11 @@ void LocalEngine::sweep(Instant now) {
         sweep_ = Sweep{.record = dead, .at = now + segment_age_max(now) + kSweepDelay};
 }
 
-// Returns true if the oldest keys should be moved to the end of the log, typically because most of the log is
-// garbage and a few long-lived keys keep its first segments from being deleted. A live key takes less space
-// in the log than in the table, so moving each key once brings the log below the bound. This is log cleaning
-// as in Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992.
+// Returns true if the oldest keys should be moved to the end of the log. Typically, most of the log is then
+// garbage, but a few long-lived keys keep its first segments from being deleted. A live key takes less space
+// in the log than in the table, so moving each key once is enough to shrink the log below `log_bytes_max`.
+// This is log cleaning as in Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured
+// File System", 1992.
 bool LocalEngine::log_wants_moves() const {
     if (!log_ || !log_->problem().empty()) return false;
     const std::uint64_t log_bytes_max = 4 * segment_bytes_ + 2 * rounds_->table().stored_bytes();
@@ -520,8 +525,9 @@ StoreStatus LocalEngine::status() const {
     const Archive::Totals& archived = archive_->totals();
     const Usage disk = archiver_->disk_usage(rounds_->demand());
     status.done += archived.keys;
-    // Count all memory that is reserved for the table as used. The archive's index cannot grow into that
-    // reserve, so an alert would otherwise see room that the index does not have.
+    // Report all memory that is reserved for the table as used, even if the table uses less. The archive's
+    // index cannot grow into that reserve. If the unused part were reported as free, the memory alert would
+    // overestimate how far the index can still grow.
     if (archived.keys != 0) status.memory_bytes = std::max(status.memory_bytes, archiver_->table_reserve());
     status.memory_bytes += archive_->memory_bytes();
     status.disk_bytes = log_->disk_bytes() + archived.bytes() + archived.garbage_bytes;

@@ -38,8 +38,8 @@ std::optional<Shortage> Forecast::shortage(Instant now, const Usage& usage) cons
                       .needed_bytes = static_cast<std::uint64_t>(needed) + usage.reserved};
     if (shortage.needed_bytes <= usage.bytes_max) return std::nullopt;
 
-    // A full store frees space in steps, so its usage stays slightly below the limit. Treat it as full from
-    // 98% on.
+    // A full store frees space in steps, so its usage stays slightly below the limit. The store therefore
+    // counts as full once it reaches 98% of the limit.
     const std::uint64_t taken = usage.bytes + usage.reserved;
     const std::uint64_t margin = usage.bytes_max / 50;
     if (taken >= usage.bytes_max - margin) return shortage;

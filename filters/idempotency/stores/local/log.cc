@@ -16,7 +16,8 @@ namespace {
 // rules/key.h.
 constexpr std::uint8_t kRecordType = 2;
 
-// Each write checks that the log's files still exist. While the log is idle, it checks this often.
+// Each write checks that the log's last segment still exists. While there are no writes, the same check runs
+// at this interval.
 constexpr Duration kPresenceCheckInterval = std::chrono::seconds(1);
 
 std::string loss_text(const wal::Recovery::Damage& damage) {
@@ -267,7 +268,8 @@ Result<void> LocalLog::delete_segments(wal::Index before) {
     const std::optional<wal::Index> end = wal_->end_of_segment(wal_->first_index());
     if (!end || *end > before) return {};
 
-    // Moved keys must be durable before their old segment is deleted, even without options.sync.
+    // Live keys may have been written again to a newer segment. Those new records must be durable before the
+    // old segment is deleted, so sync even if options_.sync is off.
     if (auto synced = wal_->sync(); !synced) return synced;
     if (auto released = manifest_.release(before); !released) return released;
     return wal_->release(before);

@@ -40,7 +40,8 @@ Result<void> Manifest::load(const wal::Wal& log, WallTime now) {
 void Manifest::check_segments(const wal::Wal& log) {
     const wal::Index last{content_.last_segment};
 
-    // A log whose headers are all damaged also gets a new ID, but that case has its own alert.
+    // A different ID normally means that the log was replaced. But a log also gets a new ID if all of its
+    // headers are damaged. That case is not reported here, because damage has its own alert.
     const bool replaced = log.log_id() != content_.log_id && log.recovery().damaged.empty();
     if (replaced || log.last_segment() < last) {
         note_loss(wal::segment_name(last) + " is missing");
@@ -77,9 +78,9 @@ Result<void> Manifest::release(wal::Index record) {
     content_.first_record = record.value;
     if (save()) return {};
 
-    // The manifest cannot be saved, so remove the old one, which would report the released segments as
-    // missing. If a loss report is still unsaved, rename the manifest to a damaged file instead, which keeps
-    // the alert raised.
+    // The new manifest cannot be saved. Remove the old manifest, because it would cause the released segments
+    // to be reported as missing. If an earlier loss has not been written to disk yet, rename the old manifest
+    // with the suffix ".damaged" instead of removing it. A file with that suffix keeps the alert raised.
     const std::string file = path(kManifestName);
     const wal::IoError removal = unsaved_loss_.empty()
                                      ? files_.remove(file)

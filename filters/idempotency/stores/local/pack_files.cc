@@ -33,7 +33,8 @@ void try_to_write_index(const PackFiles& pack, std::string_view bytes) {
     if (!opened.error) static_cast<void>(wal::write_all(*opened.file, path, 0, bytes));
 }
 
-// Makes the responses durable, and describes all records in `keys` and `index`.
+// Writes the responses to the pack's response file, and syncs that file. Also adds an entry for each record
+// to `keys` and to `index`.
 Result<void> write_responses(const PackFiles& pack, std::span<const DoneRecord> records, std::string& keys,
                              PackIndex& index) {
     const std::string path = pack.path(PackFiles::kResponses);

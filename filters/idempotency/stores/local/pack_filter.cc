@@ -13,7 +13,7 @@ constexpr std::uint64_t kFilterBucketsMax = std::uint64_t{1} << 20;
 constexpr std::uint64_t kBucketBytes = 40;  // including the allocator's header
 constexpr std::size_t kBucketGrowth = 8;    // items
 constexpr std::size_t kSweepBuckets = 2048;
-// A sweep reads every item, so it waits until enough items can be deleted.
+// A sweep reads every item, so a sweep starts only when it can delete enough items to be worth that cost.
 constexpr std::uint64_t kLiveItemsPerRemoved = 32;
 constexpr std::size_t kRemovedSlotsMax = 256;
 constexpr std::size_t kPrefetchDistance = 8;

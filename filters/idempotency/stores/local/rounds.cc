@@ -114,8 +114,9 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     }
 
     ClaimRequestEffects effects = table_.claim(claim_request, command.policy);
-    // With content-based deduplication, a new request stops the replays of its sender's other keys. Do this
-    // when the request first arrives, and again if it claims its key after waiting.
+    // With content-based deduplication, a new request invalidates the same user's other keys, so that their
+    // responses are no longer replayed. Invalidate them when the request first arrives, and again if the
+    // request claims its key after waiting.
     if (claim_request.request.end_user && (!parked_since || effects.persist))
         invalidate(*claim_request.request.end_user, claim_request.request.key);
 
@@ -330,7 +331,8 @@ bool LocalRounds::rewrite(Instant now, std::size_t move_bytes) {
     return !record_infos_.empty();
 }
 
-// Writes the key's current state. If the key has a newer generation, a later record already covers it.
+// Writes the key's current state to the log. Writes nothing if the key has been claimed again since, because
+// the newer claim has its own record.
 void LocalRounds::rewrite_key(const KeyGeneration& id) {
     const KeyState* const state = table_.find(id.key);
     if (state == nullptr) {

@@ -94,7 +94,8 @@ LocalStore::~LocalStore() {
 
 template <typename T, typename Work>
 void LocalStore::ask(Duration wait, std::function<void(Result<T>)> done, Work work) {
-    // Only the first result counts.
+    // Both the timeout and the store's thread may produce a result. Only the first result is passed to
+    // `done`.
     const std::function<void(const Result<T>&)> finish =
         [waiting = std::make_shared<decltype(done)>(std::move(done))](const Result<T>& result) {
             const auto first = std::exchange(*waiting, nullptr);
@@ -159,9 +160,9 @@ Instant LocalStore::stalls_at(Instant now) const {
     const Instant halfway = std::min(std::max(oldest_work, loaded_at_.load()), now) + half;
     if (now < halfway) return halfway;
 
-    // Half of operation_timeout has passed, but the whole process may have been frozen while the disk is
-    // healthy. To give the store's thread time to catch up, count the second half only from when some thread
-    // first gets here.
+    // Half of operation_timeout has passed. The disk may still be healthy, because the whole process may have
+    // been frozen during that time. So the second half starts only when a thread first notices that the first
+    // half is over. That gives the store's thread time to catch up.
     if (suspected_at_.load() < halfway) suspected_at_ = now;
     return suspected_at_.load() + half;
 }
@@ -264,9 +265,9 @@ void LocalStore::serve_old_retries(Duration time) {
         if (now - arrived < settings_.operation_timeout) {
             engine_->round({&command, 1}, replies_);
         } else {
-            // The claim has waited too long for its read of the archive, which probably has its key. Report a
-            // conflict, so that the client retries. With StoreFailed, on_store_error could let the request
-            // execute again.
+            // The claim has waited too long for its turn to read the archive. The archive probably has the
+            // key, so report a conflict, which makes the client retry. StoreFailed would be unsafe, because
+            // the route's on_store_error setting could then forward the request again.
             replies_.push_back({.ticket = command.ticket, .what = Conflict{ConflictReason::kInFlight}});
         }
         old_retries_.pop_front();

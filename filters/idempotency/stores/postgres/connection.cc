@@ -20,19 +20,19 @@ constexpr Duration kReconnectFirst = 20ms;
 constexpr Duration kReconnectMax = 2s;
 constexpr Duration kBrokenBatchMin = 2s;
 
-// Sets the isolation level of the batch's transaction. SET TRANSACTION outside BEGIN would write a warning to
-// the server's log, and BEGIN would need a ROLLBACK after each error. This setting has the same effect, and
-// also ends with the transaction.
+// Sets the isolation level of the batch's transaction. This statement has the same effect as SET TRANSACTION,
+// and its effect also ends with the transaction. SET TRANSACTION is avoided because, without BEGIN, it writes
+// a warning to the server's log. BEGIN is avoided because it would require a ROLLBACK after each error.
 constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
 
 // Sets up a stateless batch (connection.h). Returns the schema's version, whether the server is read-only,
-// and whether a pooler such as PgBouncer is in use. A pooler gives itself away by reporting a made-up process
-// ID at login. Behind a pooler, the settings last only for the transaction. Otherwise, all but
-// synchronous_commit last for the session. The settings have these purposes:
+// and whether a pooler such as PgBouncer is in use. A pooler is detected because the process ID that it
+// reports at login differs from the server's. Behind a pooler, the settings last only for the transaction.
+// Otherwise, all settings except synchronous_commit last for the session. The settings have these purposes:
 //   * statement_timeout: without it, each connection that Outrider abandons while waiting for a table lock
 //     would leave its server process behind.
-//   * synchronous_commit: a batch that needs a flush keeps the database's own level, unless that is "off".
-//     Every other level flushes.
+//   * synchronous_commit: a batch that must be flushed to disk uses the database's own level, because every
+//     level except "off" flushes. If the database's level is "off", the batch uses "on".
 //   * tcp_*: if the sidecar's machine vanishes halfway through a batch, only TCP's timers free the locks on
 //     the batch's keys. By default, those timers take two hours.
 //   * plan_cache_mode: without a generic plan, the server would plan the first five calls of each function in
@@ -50,12 +50,13 @@ constexpr const char* kSetUpSql =
     "set_config('default_transaction_isolation', 'read committed', pooled) "
     "FROM (SELECT pg_backend_pid() <> $3 AS pooled) login";
 
-// Plain SQL cannot raise an error, so a division by zero is used to abort the batch if the schema has a
-// different version.
+// Aborts the batch if the schema's version is not the expected one. Plain SQL has no statement that raises an
+// error, so this query divides by zero instead.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
 
-// The entire preamble of a prepared batch. It divides by zero if the schema's version is wrong or the server
-// is read-only. The batch then runs again as a stateless one, whose preamble tells these causes apart.
+// A prepared batch (connection.h) begins with only this statement. The statement divides by zero if the
+// schema's version is wrong or the server is read-only. The batch is then run again as a stateless batch, in
+// which kSetUpSql shows which of the two problems occurred.
 constexpr const char* kShortPreambleSql =
     "SELECT 1 / (outrider.version() = $1 AND current_setting('transaction_read_only') = 'off')::integer, "
     "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
@@ -187,7 +188,8 @@ void Connection::disconnect(const Problem& problem, bool in_doubt) {
 void Connection::close_socket() {
     poll_.reset();
     if (batch_ && PQsocket(handle_.get()) >= 0) {
-        // A reset discards our unsent bytes, and makes the server's next write fail; see send_batch().
+        // Close with a TCP reset. That discards our unsent bytes, and makes the server's next write fail.
+        // send_batch() explains why that write must fail.
         const linger reset{.l_onoff = 1, .l_linger = 0};
         ::setsockopt(PQsocket(handle_.get()), SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     }
@@ -284,7 +286,7 @@ void Connection::read_input() {
             return;
         }
     } while (tls::has_unread_plaintext(PQsslStruct(handle_.get(), "OpenSSL")));
-    // This also renews the poll, which stops after an error on the socket.
+    // flush_output() also restarts the polling of the socket, which stops after a socket error.
     flush_output();
 }
 
@@ -307,8 +309,9 @@ void Connection::take_results() {
             finish_batch();
             return;
         }
-        // Drop the results of successful commands and preparations, so that each query has a fixed index. If
-        // one of those steps fails, its error takes the index of the next query.
+        // Keep only the results of queries, so that each query has a fixed index in `results`. Steps that
+        // return no rows, such as SET or preparing a statement, are dropped if they succeed. If such a step
+        // fails, its error is kept, and lands at the index of the query that follows the step.
         if (PQresultStatus(result.raw()) != PGRES_COMMAND_OK) batch_->results.push_back(std::move(result));
     }
 }
@@ -364,9 +367,9 @@ void Connection::finish_batch() {
     }
 }
 
-// Handles a batch whose transaction was rolled back. `failed` is the index of the first error, which has also
-// undone the statements before it. If the commit itself failed, that error follows the results of all
-// statements.
+// Handles a batch whose transaction was rolled back. `failed` is the index of the first error in
+// batch.results. The statements before that index succeeded, but were rolled back too. If the commit itself
+// failed, its error comes after the results of all statements.
 void Connection::roll_back(Batch batch, std::size_t failed) {
     prepared_.reset();
     const auto run_again = [&] {

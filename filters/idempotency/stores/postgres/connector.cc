@@ -32,9 +32,9 @@ Result<Handle> connect_blocking(const std::string& parameters, const std::string
     Handle connection(PQconnectStartParams(keywords, values, /*expand_dbname=*/1));
     if (connection == nullptr) return Error{"out of memory"};
 
-    // Connect with PQreset(). A blocking call is needed, because only those apply connect_timeout and go on
-    // to the next host. PQreset() is the only such call that lets a notice receiver be installed first.
-    // Without a receiver, libpq would print any warning at login to stderr.
+    // Connect with PQreset(). Only libpq's blocking calls apply connect_timeout and then go on to the next
+    // host. Of those calls, only PQreset() lets a notice receiver be installed before the login. Without a
+    // receiver, libpq would print any warning from the login to stderr.
     PQsetNoticeReceiver(connection.get(), [](void*, const PGresult*) {}, nullptr);
     if (PQstatus(connection.get()) != CONNECTION_BAD) PQreset(connection.get());
 

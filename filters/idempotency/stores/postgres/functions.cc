@@ -62,9 +62,10 @@ enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kData
 constexpr const char* kClaimSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
-// Claims a key on an exactly-once route. $13 is KeyedRequest::exclusive_template (rules/key.h). It is passed
-// in a setting instead of an argument, so that this statement also works with the schema of version 0.9. The
-// setting lasts for the whole batch, so each such claim must overwrite it, even with an empty value.
+// Claims a key on an exactly-once route. $13 is KeyedRequest::exclusive_template (rules/key.h). That value
+// reaches outrider.claim() through a PostgreSQL setting instead of an argument, so that this statement also
+// works with the schema of version 0.9. The setting lasts for the whole batch, so each claim must overwrite
+// the previous claim's value, even if its own value is empty.
 constexpr const char* kClaimExactlyOnceSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, "
@@ -77,12 +78,13 @@ constexpr const char* kClaimContentSql =
 constexpr const char* kSettleSql =
     "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
-// On an exactly-once route, only the result of settle() shows whether the report needs a flush. Unless that
-// result is 'flushed', the WHERE clause turns on flushing for the whole batch, at the level that Flush::kYes
-// would use. The inner set_config() with NULL restores and returns the database's own level.
+// On an exactly-once route, only the result of settle() shows whether the commit must wait for a flush to
+// disk. If the result is 'flushed', no flush is needed. For any other result, the WHERE clause turns on
+// synchronous_commit for the whole batch, at the level that Flush::kYes would use. To find that level, the
+// inner set_config() passes NULL, which resets synchronous_commit to the database's own level and returns it.
 //
-// This is the only statement that cannot list its columns, because the schema of version 0.5 returns only the
-// first one.
+// Unlike the other statements, this one uses SELECT *. It cannot list its columns, because in the schema of
+// version 0.5, settle() returns only the first column.
 constexpr const char* kSettleExactlyOnceSql =
     "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
     "$15) "
@@ -232,8 +234,8 @@ Statement call_settle(const Settlement& settlement) {
 
     const Duration ttl_left =
         policy.ttl_from_response ? policy.ttl : std::max(policy.ttl, policy.attempt) - settlement.age;
-    // With content-based deduplication, on_unknown is NULL, which keeps the server from restoring a lost
-    // claim.
+    // With content-based deduplication, pass NULL as the on_unknown argument. NULL tells outrider.settle()
+    // not to restore the claim if the server has lost it.
     statement.optional_bytes(request.end_user ? std::nullopt
                                               : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(ttl_left).about(request.label.key);
@@ -261,8 +263,9 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
     return std::nullopt;
 }
 
-// This needs no flush. A server crash that loses this write also disconnects the sidecars. With content-based
-// deduplication, they then replay no key from before the disconnection (shared/client.h).
+// An invalidation needs no flush. A server crash that loses the invalidation also disconnects the sidecars.
+// After a disconnection, a sidecar never replays a content-based key that was stored earlier
+// (shared/client.h), so the lost invalidation does no harm.
 Statement call_invalidate(const Digest& end_user) {
     return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(end_user.hex()).about(end_user.hex());
 }
@@ -329,9 +332,10 @@ Result<Resolved> read_resolve(const Rows& rows) {
     return Error{"an open transaction is changing this key; check the key again"};
 }
 
-// All schemas since Outrider 0.5 have the same version number, so that number cannot reveal an outdated
-// schema. Neither can a missing function, because applying an older schema over a newer one drops nothing. It
-// does replace claim(), so this query inspects the source of claim().
+// This query detects an outdated schema by searching the source of claim() for text that only the current
+// schema has. The schema's version number cannot be used, because it has been the same since Outrider 0.5.
+// Looking for a missing function would not work either: applying an older schema over a newer one replaces
+// claim(), but drops no functions.
 Statement call_survey() {
     return Statement(
         "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "

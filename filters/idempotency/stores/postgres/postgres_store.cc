@@ -69,7 +69,8 @@ class PostgresBackend final : public Backend {
     }
 
   private:
-    // Submits a statement, whose rows `read` turns into the reply. Returns false if the connection is down.
+    // Submits a statement. `read` converts the statement's rows into the reply that is passed to `done`.
+    // Returns false if the connection is down.
     template <typename CommandReply, typename Read>
     bool run(Statement statement, std::function<void(CommandReply)> done, Read read) {
         // Until the first connection attempt has ended, statements are queued instead of rejected.

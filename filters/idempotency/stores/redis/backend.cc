@@ -74,9 +74,9 @@ bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
     if (!up_) return false;
 
-    // A server that has restarted may have lost the store's format marker (format.h), so after a reconnect,
-    // claims wait until the marker has been checked again. With a Redis Cluster, claims do not wait for that
-    // second check, because one master must not delay the claims for the others.
+    // A server that has restarted may have lost the store's format marker (format.h). So after a reconnect,
+    // claims wait until the marker has been checked again. With a Redis Cluster, claims wait only for the
+    // very first check, because one master's reconnect must not delay the claims that go to other masters.
     const bool check_is_due = checking_format_ || !router_.connect_result_known();
     const bool format_checked =
         shared_.format == RedisFormat::kCurrent && (!check_is_due || router_.names().sharded);

@@ -18,7 +18,9 @@ std::string_view hashed_part(std::string_view name) {
     return name.substr(open + 1, close - open - 1);
 }
 
-// A node that does not know how clients reach it sends no host, or "?" for a missing host name.
+// Returns a node's address, or nullopt if the address is unusable. A node that does not know how clients
+// reach it reports an empty host, in which case the host of `from`, the server that replied, is used. Redis
+// reports "?" for a node whose host name is missing.
 std::optional<config::HostPort> node_at(std::string_view host, std::uint64_t port,
                                         const config::HostPort& from) {
     if (port == 0 || port > UINT16_MAX || host == "?" || host.starts_with("unix:")) return std::nullopt;

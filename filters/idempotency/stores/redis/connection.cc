@@ -77,7 +77,8 @@ class RedisConnection::Stream final : public uv::TcpStream,
         if (listener != nullptr) listener->on_broken(why);
     }
 
-    // A TLS port ends the connection without a reply when it reads a command in plain text.
+    // If a plain-text connection closes before its first reply, the port may expect TLS. A TLS port closes
+    // the connection without a reply when it receives a command in plain text.
     void report_closed(const std::string& why) {
         const bool may_need_tls = plaintext_ && outstanding_ != 0 && !replied_;
         report_broken(may_need_tls ? why + "; if the port uses TLS, begin the url with rediss" : why);
@@ -129,7 +130,7 @@ void RedisConnection::Stream::on_read(std::string_view data) {
         return;
     }
 
-    // A failure to feed the reader is reported by the next call.
+    // If redisReaderFeed() fails, redisReaderGetReply() below reports the error.
     redisReaderFeed(reader_.get(), data.data(), data.size());
     while (listener_ != nullptr) {
         void* reply = nullptr;

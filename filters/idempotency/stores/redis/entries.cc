@@ -115,8 +115,8 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
 
 // ---- Names ------------------------------------------------------------------------------------------------
 
-// Hash only the first kPartMax bytes. A stored key keeps no more of the client's key than that
-// (rules/label.h), and the tag must be computable from the stored key too.
+// Hash only the first kPartMax bytes of the client's key, because a stored record keeps only that many
+// (rules/label.h). The tag must be the same whether it is computed from a request or from a stored record.
 std::size_t redis_tag(std::string_view client_key) {
     Sha256 hash;
     hash.add(client_key.substr(0, PackedLabel::kPartMax));

@@ -9,8 +9,9 @@ namespace {
 namespace redis_format {
 
 constexpr std::string_view kCurrent = "3";
-// In a cluster, the format is copied under this many hash tags (format.h). The first tags hash to slots
-// across the whole range, so the copies end up on different masters.
+// In a Redis Cluster, the format's version is copied into this many entries, each with its own hash tag
+// (format.h). The copies use the tags from 0 to 15. Those tags hash to slots across the whole range, so the
+// copies end up on different masters.
 constexpr std::size_t kMarkerCopies = 16;
 constexpr std::size_t kIdDigits = 16;
 

@@ -17,9 +17,9 @@ RedisHandshake::RedisHandshake(const config::StoreSettings& settings, config::Ho
     for (std::size_t i = 0; i < kRedisScripts; ++i)
         add(Step::kRequired, redis_command({"SCRIPT", "LOAD", script_text(static_cast<RedisScript>(i))}));
 
-    // The probe detects a Redis Cluster, which rejects a script whose keys are in different slots. Unless the
-    // prefix has a hash tag, these two keys always are, because their names differ in one bit of the last
-    // character.
+    // The probe detects a Redis Cluster, which rejects a script whose keys are in different slots. The
+    // probe's two keys differ in exactly one bit of the last character, so they always hash to different
+    // slots, unless the prefix has a hash tag.
     add(Step::kProbe, redis_command({"EVAL", "return 'probed'", "2", settings.prefix + "absent0",
                                      settings.prefix + "absent1"}));
 }
@@ -62,8 +62,8 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     const RedisError kind = error ? error->kind : RedisError::kNone;
     cluster_ =
         kind == RedisError::kCrossSlot || kind == RedisError::kMoving || kind == RedisError::kClusterDown;
-    // Tolerate a missing permission for EVAL. A user who may run only EVALSHA can use the store until Redis
-    // drops its cached scripts.
+    // Tolerate a missing permission for EVAL. Scripts are normally run with EVALSHA, and EVAL is needed only
+    // if Redis drops its cached scripts. Until then, the store works without EVAL.
     if (error && !cluster_ && kind != RedisError::kNotPermitted) return error;
     if (!error && text_of(reply) != "probed")
         return RedisFailure{RedisError::kUnreachable, "the server does not appear to be Redis"};
@@ -73,7 +73,9 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     if (info_.major_version && *info_.major_version < kMajorVersionMin)
         return RedisFailure{RedisError::kTooOld, {}};
 
-    // A server with slots would have refused the probe, unless a hash tag puts both keys into one slot.
+    // If the probe succeeded, the server is not a cluster node, because a cluster node rejects keys in
+    // different slots. This conclusion does not hold if the prefix has a hash tag, which puts both keys into
+    // one slot.
     const bool has_no_slots = !error && !has_hash_tag(settings_.prefix);
     if (!has_no_slots && !slots_.ranges.empty()) cluster_ = true;
     if (cluster_) return std::nullopt;

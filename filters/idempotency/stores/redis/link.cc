@@ -166,7 +166,8 @@ void RedisLink::log_in_again() {
 
 void RedisLink::disconnect() {
     // Reset the backoff only if the connection has stayed up for a while. A successful handshake is not
-    // enough: a server that rejects all writes passes it, and the link would then reconnect in a tight loop.
+    // enough, because a server that rejects all writes still passes the handshake. The link would reconnect
+    // to such a server in a tight loop.
     if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
     lost_connection_ = ready();
     state_ = State::kBackoff;
@@ -234,9 +235,11 @@ bool RedisLink::submit(const RedisRequest& request, Done done) {
 void RedisLink::send(PendingCall pending, std::string_view command) {
     connection_->command(command);
     calls_.push_back(std::move(pending));
-    // Leave a running timer alone. When it fires, each call is checked against its own `sent_at`. One
-    // inaccuracy remains: if the earlier calls are all overdue, the timer is set for broken_after(). With an
-    // operation_timeout below half of kBrokenAfterMin, this call may then time out late.
+    // If a timer is already running, do not reschedule it. When the timer fires, each call is checked against
+    // its own `sent_at`. The timer normally fires before this call's deadline, with one exception. If all
+    // earlier calls are overdue, the timer is set for when the connection counts as broken (broken_after()).
+    // If operation_timeout is also less than half of kBrokenAfterMin, that time can be after this call's
+    // deadline, and the call then times out late.
     if (!call_deadline_.scheduled() && !read_delay_.scheduled()) arm_call_deadline();
 }
 

@@ -11,13 +11,14 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// After this many redirects, a request waits before it tries again. Two are normal: a slot's former master
-// names the new one, which may name the target of a migration.
+// After this many redirects, a request waits before it tries again. Two redirects are normal: a slot's former
+// master redirects to the new master, and the new master redirects again if it is migrating the slot.
 constexpr unsigned kRedirectsAtOnce = 3;
 constexpr Duration kMovingSlotPoll = 20ms;
 constexpr Duration kRouterMaintenanceInterval = 250ms;
 constexpr Duration kSlotTableLife = 30s;
-// A link without slots stays open for this long, because the target of a first migration owns no slot yet.
+// A link to a node that owns no slots stays open for this long after its last use. Such a node may be
+// receiving its first slot, and already gets redirected requests during that migration.
 constexpr Duration kUnneededLinkLife = 10s;
 constexpr std::size_t kRedisLinksMax = 1024;
 constexpr std::size_t kRedisBatchWindow = 256;
@@ -172,9 +173,10 @@ void RedisRouter::maintain() {
     if (refreshing_) return;
     const auto refreshed = [this] { refreshing_ = false; };
 
-    // Keep refreshing the table while any link reconnects. That link may reach an unrelated server, which is
-    // accepted as a rebuilt cluster if no known node responds for a while (RedisMembership). Each refreshed
-    // table shows that the known nodes still respond.
+    // Keep refreshing the slot table while any link is reconnecting, because that link may reach an unrelated
+    // server. If no known node responds for a while, RedisMembership assumes that the cluster was rebuilt,
+    // and accepts the unrelated server. Each successful refresh prevents that by showing that a known node
+    // still responds.
     const bool reconnects =
         !entry_->ready() || std::ranges::any_of(nodes_, [](const Node& node) { return !node.link->ready(); });
     if (table_is_stale_ || reconnects) {
@@ -208,8 +210,8 @@ void RedisRouter::refresh_through(RedisLink& link, const std::function<void()>& 
     if (owners_.empty() || !link.submit({.command = redis_command({"CLUSTER", "SLOTS"})}, on_table)) done();
 }
 
-// Routes the slots of dead masters through the entry link, which will be redirected. Without a slot table, a
-// redirect is the only way to find a master's successor.
+// Assigns the slots of dead masters to the entry link (router.h). Redis then redirects the requests for those
+// slots to their new masters. Without a slot table, a redirect is the only way to find a master's successor.
 void RedisRouter::forget_dead_owners() {
     const auto is_dead = [](const RedisLink* owner) {
         return owner->connect_result_known() && !owner->ready();
@@ -270,8 +272,8 @@ void RedisRouter::on_reply(const RoutedRequestRef& routed, RedisLink& link, bool
 
     if (kind == RedisError::kClusterDown) cluster_down_ = true;
     link.on_error(kind, error->error);
-    // Redis can raise kOther and kNotPermitted at any point in a script, so the script may have written
-    // something. It raises all other errors before the first write.
+    // Errors of the kinds kOther and kNotPermitted can occur at any point in a script, so the script may
+    // already have written something. All other errors occur before the script's first write.
     const bool in_doubt = kind == RedisError::kOther || kind == RedisError::kNotPermitted;
     routed->done(no_answer_from(link, {.in_doubt = in_doubt, .full = kind == RedisError::kMemoryFull}));
 }

@@ -17,7 +17,7 @@ namespace lua {
 //   open           the set of the keys that are in flight or unknown
 //   key            the entry of the idempotency key
 //   record         the value of that entry
-//   operation      the entry that names the key under which this request was sent, with any credentials
+//   operation      the entry that names this request's key; it is shared by retries with other credentials
 //   person         the entry that names the latest claim of one sender (content-based deduplication)
 //   token          the random number that identifies one claim
 //   life           the milliseconds until a new entry expires
@@ -25,8 +25,9 @@ namespace lua {
 // No script parses a record; redis/entries.h has the layout.
 
 // Claims a key if the entries `key` and `operation` are both absent. The script then writes `record` into
-// `key` and the key's `id` into `operation`, adds the key to `open`, and returns 1. Otherwise it writes
-// nothing, and returns both entries as kRead would, with 0 for the life of `operation`.
+// `key` and the key's `id` into `operation`, adds the key to `open`, and returns 1. Otherwise, it writes
+// nothing, and returns both entries in the format of kRead below. In that reply, the remaining life of
+// `operation` is always given as 0.
 constexpr std::string_view kClaim = R"lua(
 local open, key, operation = KEYS[1], KEYS[2], KEYS[3]
 local record, id, life = ARGV[1], ARGV[2], ARGV[3]
@@ -39,10 +40,11 @@ redis.call('SET', operation, id, 'PX', life)
 return 1
 )lua";
 
-// Claims a key for content-based deduplication if its entry still begins with `expected`, which is empty for
-// an absent key. The writes and the replies are those of kClaim, except that `token` is written to the user's
-// entry, `person`, instead of an `operation` entry. The user's entry is not compared, so concurrent writes by
-// one user never force each other's transactions to start again.
+// Claims a key for content-based deduplication, provided that the entry `key` still begins with `expected`.
+// An empty `expected` means that the entry must be absent. The script writes and replies like kClaim, with
+// one difference: it has no `operation` entry, and writes `token` into the user's entry, `person`, instead.
+// The script does not check the old value of `person`, so one user's concurrent requests never force each
+// other's transactions to start again.
 constexpr std::string_view kClaimContent = R"lua(
 local open, key, person = KEYS[1], KEYS[2], KEYS[3]
 local record, token, life, expected, last_compared = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
@@ -67,10 +69,12 @@ return found
 // Compares and swaps the entries from KEYS[2] on. If all still begin as expected, the script writes them
 // and returns 1. Otherwise it writes nothing, and returns 0. The entry KEYS[i] has three arguments:
 //   ARGV[3 * i - 3]  its expected beginning, which is empty for an absent entry
-//   ARGV[3 * i - 2]  an action ("compare" only, "delete", "update" with the same expiry), or a new life
+//   ARGV[3 * i - 2]  the action to apply to the entry
 //   ARGV[3 * i - 1]  its new value
-// A life is a number of milliseconds; the script then writes the value with that new expiry. `becomes` is
-// "claimed" or "open" if the key belongs in the set `open` afterwards, and else "closed".
+// The action "compare" leaves the entry unchanged, and "delete" removes it. "update" writes the new value and
+// keeps the expiry. Any other action is a number: the script writes the new value, which expires after that
+// many milliseconds. `becomes` is "claimed" or "open" if the key belongs in the set `open` afterwards.
+// Otherwise, `becomes` is "closed".
 //
 // The order of the writes matters. A full Redis refuses a script only at its first write, and only if that
 // command can use more memory. A claim begins with SADD, so a full Redis refuses it. Every other swap begins
@@ -108,8 +112,9 @@ return {record, redis.call('PTTL', key)}
 // another format. Writes `format` and `identity` where they are missing. A failure to write the identity is
 // ignored, because a server that refuses writes must still serve replays. The identity is then empty.
 //
-// The DEL looks redundant, but it lets the script run on a full Redis, which allows further writes after a
-// first write that needs no memory.
+// The DEL looks redundant, but it lets the script run when Redis is out of memory. Redis checks its memory
+// only at a script's first write. DEL needs no memory, so it passes that check, and the later writes are then
+// allowed.
 constexpr std::string_view kMarker = R"lua(
 local marker, former = KEYS[1], KEYS[2]
 local format, identity = ARGV[1], ARGV[2]

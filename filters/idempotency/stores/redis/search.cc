@@ -20,13 +20,13 @@ constexpr std::size_t kKeysPerStep = 2000;
 constexpr std::string_view kScanCount = "200";
 constexpr std::string_view kScanCountForKey = "5000";
 
-// A caller waits for at most this many steps of counting the keys with an unknown outcome. It then gets the
-// previous count.
+// The keys with an unknown outcome are counted in steps. If a count takes more than this many steps, the
+// waiting callers get the result of the previous count instead.
 constexpr unsigned kAwaitedCountSteps = 40;
 // A count that took more commands than this is cached in Redis.
 constexpr std::uint64_t kUnsharedCommandsMax = 200;
-// The cached count lives this long for each command that it took, so that counting uses less than 1% of
-// Redis's time.
+// A cached count expires after this many milliseconds for each command that the counting took. A costly count
+// is therefore repeated less often, so that counting uses less than 1% of Redis's time.
 constexpr std::uint64_t kSharedMillisPerCommand = 2;
 constexpr std::uint64_t kSharedMillisMax = 300'000;
 
@@ -65,8 +65,9 @@ struct Scanned {
     std::uint64_t connection = 0;
 };
 
-// Returns the keys in `pages`, which has one page for each of several consecutive parts (the sets or masters
-// that a listing scans), and advances `cursor` past them. Stops after the first part that has further pages.
+// Returns the keys in `pages`, and advances `cursor` past them. A listing scans a sequence of "parts", which
+// are either Redis sets or masters. `pages` holds one page from each of several consecutive parts. If a part
+// has further pages, the function stops after that part, so that the next step can continue there.
 Result<std::vector<RedisKey>> take_pages(const RedisNames& names, const std::vector<Scanned>& pages,
                                          RedisCursor& cursor) {
     std::vector<RedisKey> keys;

@@ -25,7 +25,8 @@ MasterChoice MasterChooser::choose(std::span<const SentinelState> sentinels) {
     const bool awaits_replies = replies + failures < sentinels.size();
     if (!followed_ && !majority && awaits_replies) return {};
 
-    // A lower epoch is accepted if a majority reports it, because reinstalled Sentinels start at 0.
+    // The epoch normally only increases. But reinstalled Sentinels start again at epoch 0, so a lower epoch
+    // is accepted if a majority of the Sentinels has replied.
     if (newest != nullptr && (!followed_ || newest->epoch >= followed_->epoch || majority)) {
         followed_ = *newest;
         if (newest->promoting)

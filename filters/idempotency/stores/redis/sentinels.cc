@@ -100,7 +100,8 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener {
 
   private:
     void query() {
-        // The reply to a query in flight may be older than the announcement, so another query must follow.
+        // A failover may be announced while a query is in flight. That query's reply may predate the
+        // failover, so another query must follow.
         query_again_ = querying_;
         if (querying_) return;
 

@@ -241,8 +241,8 @@ void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
             return;
         }
         shared_->error_log.on_risks(status->risks);
-        // If the store is not known to have the current format, skip counting the keys. The count may be
-        // cached in Redis, and a store in another format must not be modified.
+        // If the store is not known to have the current format, skip counting the keys. Counting may write
+        // its result to Redis as a cache, and a store in another format must not be modified.
         if (shared_->format != RedisFormat::kCurrent) {
             finish(std::nullopt);
             return;

@@ -12,8 +12,9 @@ namespace {
 constexpr unsigned kTransactionRepliesMax = 32;
 constexpr Generation kFirstExecution{1};
 
-// A claim is "void" if it was removed on purpose, and not lost by Redis. The entry that records this has one
-// of these values. kVoidDiscarded means that an operator has discarded the claim's response.
+// A claim is "void" if it was removed on purpose, as opposed to being lost by Redis. A separate Redis entry
+// marks a claim as void, and holds one of these two values. kVoidDiscarded means that an operator has
+// discarded the claim's response.
 constexpr std::string_view kVoidRemoved = "removed";
 constexpr std::string_view kVoidDiscarded = "discarded";
 
@@ -95,8 +96,9 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
     if (!take_entries(reply)) return Error{std::string(kRedisNotUnderstood)};
     age_ = input_.age + elapsed;
 
-    // The operation's entry may name another key, which holds the operation (rules/rules.h). That key was not
-    // read, because a script can access only the entries that it declares. Read again to include it.
+    // The operation's entry may name another key, under which the same request was sent with other
+    // credentials (rules/rules.h). The script could not read that other key, because a script can access only
+    // the entries that are passed to it. So read again, this time including the other key.
     const KeyPhase phase = phase_at(key_, kRedisNow);
     const bool may_take_operation =
         phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown || key_.rejected;
@@ -236,12 +238,13 @@ RedisTransaction::Step RedisTransaction::renew() {
 }
 
 RedisTransaction::Step RedisTransaction::complete(const Completion& completion) {
-    // This report may be a resend. Its first copy may already have stored the rejection, and a later request
-    // with the same key may have replaced it with a newer one. Do not restore the older claim over that.
+    // This report may be a resend. Its first copy may already have stored this rejection. A later request
+    // with the same key may then have replaced that rejection with a newer rejection. In that case, this
+    // report's claim must not be restored, because it would overwrite the newer rejection.
     const bool outdated =
         input_.again && completion.rejected && key_.rejected && key_.claimed > kRedisNow - age_;
-    // A response proves that the request was executed, so restore its claim even if the claim was removed on
-    // purpose, unless an operator has discarded the response.
+    // A response proves that the request was executed, so restore the claim even if it was removed on
+    // purpose. The exception is a claim whose response an operator has discarded.
     if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::ttl_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
@@ -315,8 +318,9 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 void RedisTransaction::restore(Instant KeyState::* limit) {
-    // Another owner's rejection also leaves the key free for this claim. If this claim had replaced that
-    // rejection, Redis brings the rejection back when it loses the claim.
+    // The key counts as free if it is absent, or if it holds only another owner's rejection. The second case
+    // occurs when this claim had replaced that rejection, and Redis then lost the claim and reverted to the
+    // rejection.
     const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner());
     if (!is_free || end_user()) return;
     const KeyState lost = claimed_key();

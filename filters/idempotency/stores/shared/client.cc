@@ -111,8 +111,9 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
     } else if (found != nullptr) {
         on_in_flight(pending, *found);
     } else if (pending->request.end_user && command.disconnections != disconnections_) {
-        // The connection was lost after this command was created, so its stale_after may still allow the
-        // replay of a key from before the loss. Send the claim again, which lowers stale_after.
+        // A content-based key from before a lost connection must not be replayed (client.h). send() enforces
+        // that by lowering stale_after, but this command was created before the connection was lost. So
+        // discard the reply, and send the claim again.
         if (!send(pending, /*is_poll=*/false)) deliver(*pending, StoreFailed{});
     } else {
         // Mismatch is the only remaining reply that shared_result() does not translate.
@@ -126,8 +127,9 @@ void SharedClient::on_claimed(Command& command, const ClaimReply& reply) {
     const Owner owner{command.claim.token, granted.generation};
     const Instant attempt_end = command.sent + pending->policy.attempt;
 
-    // A waiter that has left its queue no longer needs the claim. It already has its result, or gets it from
-    // a posted task.
+    // A poll is a claim that is sent on behalf of a waiting duplicate. If that duplicate has stopped waiting
+    // in the meantime, it no longer needs the claim: it already has its result, or will get the result from a
+    // posted task.
     const bool wanted = !command.is_poll || pending->waiter.has_value();
     if (!wanted || loop_.now() >= attempt_end) {
         claims_->release_unused(std::move(command.claim), granted.generation, command.sent);
@@ -156,7 +158,8 @@ void SharedClient::on_in_flight(const PendingClaimRef& pending, const InFlight& 
     if (!duplicates_->park(pending, found)) deliver(*pending, Conflict{ConflictReason::kInFlight});
 }
 
-// After a failed poll the queue keeps waiting, even if the polling request has left.
+// If a poll fails, the queued duplicates keep waiting. This holds even if the duplicate on whose behalf the
+// poll was sent has left the queue.
 void SharedClient::on_claim_failed(const Command& command, const ClaimResult& result) {
     if (command.is_poll) {
         duplicates_->on_poll_failed(*command.pending);

@@ -25,7 +25,8 @@ class WaitingDuplicates::WaitQueue final : public Timer {
   public:
     WaitQueue(WaitingDuplicates& owner, const Digest& awaited) : key(awaited), owner_(owner) {}
 
-    // Schedules the next poll: just after the lease expires, or earlier to notice a report.
+    // Schedules the next poll after a growing interval, in order to notice when the key's owner reports its
+    // outcome. If the owner's lease expires sooner, the poll runs just after the lease expires.
     void schedule_poll(Instant now) {
         const std::uint64_t jitter = owner_.random_.below(static_cast<std::uint64_t>(interval_.count()));
         Duration wait = interval_ / 2 + Duration(static_cast<std::int64_t>(jitter));
@@ -149,7 +150,8 @@ void WaitingDuplicates::on_key_changed(const Digest& key) {
     if (WaitQueue* const queue = queue_of(key)) poll_key(*queue);
 }
 
-// Moves a waiter to another key's queue, because that key now holds the request's operation (rules/rules.h).
+// Moves a waiter to another key's queue. This happens when the same request is now in flight under that other
+// key, because it was also sent with other credentials (rules/rules.h).
 void WaitingDuplicates::change_queue(const PendingClaimRef& pending, const InFlight& found) {
     if (!pending->waiter) return;
     remove(*pending);

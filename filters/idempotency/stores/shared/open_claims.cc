@@ -23,12 +23,13 @@ constexpr Duration kResendAfterBusy = 5ms;
 constexpr Duration kResendAfterFailure = 250ms;
 constexpr Duration kResendDelayMax = 4s;
 
-// A claim whose reply was lost may reach the server late, so it is released repeatedly. The delay between
-// those releases doubles within these bounds.
+// If a claim got no reply, the claim may still reach the server after its release does. Such a claim is
+// therefore released repeatedly. The delay between those releases doubles within these bounds.
 constexpr Duration kRecheckDelayMin = 1s;
 constexpr Duration kRecheckDelayMax = 64s;
 
-// Returns the result to give the owner if its report did not reach the server.
+// Returns the result that the report would have had if it had succeeded. The claim's owner gets this result
+// if the report did not reach the server.
 Settled intended_result(const Report& report) {
     if (std::holds_alternative<Released>(report)) return Settled::kReleased;
     if (std::holds_alternative<Aborted>(report)) return Settled::kUnknown;
@@ -225,12 +226,13 @@ void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
         return;
     }
     if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
-        // Do not set `again` if the claim's own reply was lost. That claim may still reach the server, so its
-        // release must be repeated (see recheck()). With `again`, a release that finds no claim would count
-        // as a success, and would not be repeated.
+        // `again` records that an earlier command may have been executed. With that flag, a release that
+        // finds no claim counts as a success. Do not set the flag if the claim itself got no reply. Such a
+        // claim may still reach the server later, so a release that finds no claim must be repeated (see
+        // recheck()).
         if (failure->in_doubt && !entry.in_doubt()) entry.again = true;
-        // A server that has rejected the report would probably reject the resend too, so in that case the
-        // owner does not wait for it.
+        // If the server has definitely rejected the report, it will probably reject the resend too. So the
+        // owner waits for the resend only if the failed command is in doubt.
         retry_report(entry, kResendAfterFailure, failure->in_doubt);
         return;
     }
