@@ -36,8 +36,8 @@ Value received_field(const Context& context, std::string_view name, Lines lines)
 }
 
 // Returns whether selectors must ignore the received header of this name. Context::from_member is
-// deliberately not checked: a request that a member of a leadership group forwards to its leader must select
-// the same value at both sidecars.
+// deliberately not checked: a member of a leadership group may forward a request to its leader, and a
+// selector must then return the same value at both sidecars.
 bool is_untrusted(const Context& context, std::string_view name) {
     if (context.listener->trust_forwarded) return false;
     const http::FieldId id = http::field_id(name);
@@ -47,9 +47,10 @@ bool is_untrusted(const Context& context, std::string_view name) {
            id == http::FieldId::kTracestate;
 }
 
-// Returns the value that the listener itself knows in place of an untrusted header, or nullopt. A generated
-// request ID or trace ID is not returned. It differs for every request, so each request would get its own
-// rate limit bucket, and a retry would not find its idempotency key.
+// Returns a substitute for an untrusted header: the value that the listener determined itself, or nullopt. A
+// request ID or trace ID that the listener generated is never used as a substitute. Such an ID differs for
+// every request, so each request would get its own rate limit bucket, and a retry would not find its
+// idempotency key.
 Value verified_field(const Context& context, std::string_view name) {
     if (iequals(name, "X-Forwarded-For") || http::is_client_address_field(name)) return context.peer_ip;
     if (iequals(name, "X-Forwarded-Host")) return context.request->authority();
@@ -89,10 +90,12 @@ Value field_value(const Context& context, std::string_view name, Lines lines) {
     }
 }
 
-// Returns true if `field` is of this kind, and must be equal in a request and its retry. The idempotency
-// key's own header is excluded. So are headers that can change on a retry, because the retry would then be
-// executed again. Untrusted headers are generally included: the digests of stored keys already contain them,
-// and a forged credential only keeps a request apart from others.
+// Returns true if `field` is of this kind and is compared, which means that a request and its retry must have
+// the same value for it. The header that carries the idempotency key is not compared. Neither are headers
+// that can change on a retry, because the retry would then be executed again.
+//
+// Untrusted headers are generally compared, for two reasons. The digests of stored keys already contain them.
+// Also, forging a credential only separates the forger's request from other requests.
 bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind) {
     const std::string_view name = context.request->name(field);
     if (field.dropped || field_kind(name) != kind) return false;
@@ -102,9 +105,9 @@ bool is_compared(const Context& context, const http::FieldRef& field, FieldKind 
     if (kind == FieldKind::kAccount && context.idempotency_settings()->ignores(name)) return false;
     // The session header says how up to date a replica's data must be. A retry may carry a newer value.
     if (iequals(name, http::kSessionField)) return false;
-    // A member of a leadership group drops untrusted forwarding headers when it forwards to the leader. A
-    // retry may go through a member although the original request did not, so a guarded route does not
-    // compare those headers.
+    // A member of a leadership group drops untrusted forwarding headers when it forwards to the leader. The
+    // original request may reach the leader directly and keep those headers, while its retry goes through a
+    // member and loses them. A guarded route therefore does not compare those headers.
     const bool guarded = !context.route->leader_guard.empty();
     return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
 }

@@ -15,8 +15,8 @@ namespace outrider::filters {
 namespace {
 
 // A "reading" is one way in which a server may interpret a path (path_choice.h). Returns the maximum number
-// of readings that this path may have after each decoding. The limit is lower for a long path, to bound the
-// work. Real paths have up to 8 readings; only a crafted path has more.
+// of readings that this path may have. The limit is checked after each round of decoding. It is lower for a
+// long path, to bound the work. Real paths have up to 8 readings; only a crafted path has more.
 std::size_t readings_max(std::string_view path) {
     constexpr std::size_t kReadingBytesMax = 32 * 1024;
     return std::clamp<std::size_t>(kReadingBytesMax / path.size(), 8, 128);
@@ -55,7 +55,8 @@ std::string with_slashes_merged(std::string path) {
     return path;
 }
 
-// Adds the readings that follow from `readings` without decoding. Returns false above `count_max` readings.
+// Adds every reading that results from replacing backslashes, removing parameters or merging slashes, in any
+// order. Does not decode escapes. Returns false if there are more than `count_max` readings.
 bool add_derived_readings(std::set<std::string>& readings, std::size_t count_max) {
     std::vector<const std::string*> unvisited;
     for (const std::string& reading : readings)
@@ -94,7 +95,8 @@ bool has_escape(std::string_view text) {
     return text.find('%') != std::string_view::npos;
 }
 
-// Returns the key as filters/selector.h reads it.
+// Returns the shard key in this segment of the reading. Escapes are decoded, as in select_key()
+// (filters/selector.h).
 std::string key_in(std::string_view reading, std::uint32_t segment) {
     const std::string_view text = path_segment(reading, segment).value_or("");
     return percent_decoded(text).value_or(std::string(text));
@@ -106,8 +108,10 @@ struct Destination {
     std::optional<std::size_t> range{};  // unset without a key
     std::size_t partition = 0;
 
-    // True if the rewritten path begins with "//", which names a host. This is never true for the reading
-    // with merged slashes, so the readings of such a path differ, and the path counts as ambiguous.
+    // True if the path begins with "//" once the route has stripped its prefix. A leading "//" names a host.
+    // For example, stripping "/api" from "/api//evil" leaves "//evil". The same path also has the reading
+    // "/api/evil", for which this field is false. The two destinations differ, so the path counts as
+    // ambiguous.
     bool names_host = false;
 
     friend bool operator==(const Destination&, const Destination&) = default;

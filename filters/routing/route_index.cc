@@ -41,7 +41,7 @@ RouteIndex::Key RouteIndex::take_id(Key parent, std::string_view& path) {
 
 void RouteIndex::add(std::uint32_t route, std::string_view host, std::string_view path) {
     if (host.starts_with("*.")) host.remove_prefix(2);
-    // The prefix "/pay/" is stored at the node for "/pay", which the search for "/pay/x" passes.
+    // The prefix "/pay/" is stored at the node for "/pay", because a search for "/pay/x" visits that node.
     if (path.ends_with('/')) path.remove_suffix(1);
     has_hosts_ |= !host.empty();
 

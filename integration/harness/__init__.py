@@ -70,8 +70,8 @@ def node_environment(package, profile="ci"):
 
 
 def not_applicable(reason):
-    """Labels a skip reason that installing software could not fix. In CI, any other skip fails the
-    test (tiers.py)."""
+    """Returns a skip reason marked as "not applicable". Use it when the test could not run even with more
+    software installed. In CI, a skip without this mark fails the test (tiers.py)."""
     return NOT_APPLICABLE + reason
 
 
@@ -197,7 +197,8 @@ class Process:
         return text if limit is None else text[-limit:]
 
     def wait_for_log(self, text):
-        """Waits for the text. A separate thread writes the log, so a line can lag behind its response."""
+        """Waits until the log contains the text. A separate thread writes the log, so a request's log line
+        can appear after the client has received the response."""
         deadline = clock.now() + DEADLINE
         while text not in self.log(None):
             assert clock.now() < deadline, f"{text!r} is not in the log:\n{self.log()}"

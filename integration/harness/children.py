@@ -5,8 +5,8 @@ Importing this module replaces subprocess.Popen. `check` then fails for each of 
   * A child died of a signal that means a crash, such as SIGSEGV or SIGABRT.
   * A child ended, and the test had not announced that. A test announces an exit by waiting for it, by sending
     a signal that ends the child, or with `expect_exit`.
-  * A sanitizer wrote a report. Reports go to files of this module, so it also sees those of grandchildren,
-    and of children whose output a test discards.
+  * A sanitizer wrote a report. This module redirects all reports to its own directory. It therefore also
+    sees the reports of grandchildren, and of children whose output a test discards.
   * A thread of this process died of an exception. During a test, pytest reports that itself (conftest.py).
 
 conftest.py calls `check` after each test. A script that imports the harness gets the same check when it ends.
@@ -139,7 +139,8 @@ def _install():
     threading.excepthook = _note_dead_thread
     _reports.chmod(0o1777)  # some children run as another user
     for name, default in SANITIZER_OPTIONS.items():
-        # A process that is out of descriptors cannot write its report. The abort then reveals the failure.
+        # A process that is out of file descriptors cannot write its report. With abort_on_error, the process
+        # dies of SIGABRT, so check() still notices the failure.
         os.environ[name] = f"{os.environ.get(name, default)}:abort_on_error=1:log_path={_reports}/report"
     atexit.register(_check_at_exit)
 

@@ -1,8 +1,8 @@
 """The clock that a test shares with its sidecars, control-plane nodes and stores.
 
-Under pytest it is virtual, and does not count the time that a busy machine takes from the test
-(integration/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the
-real clock. All times are in seconds.
+Under pytest, the clock is virtual: it slows down or stops while the test's processes wait for a CPU core or a
+disk (integration/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the real
+clock. All times are in seconds.
 """
 import contextlib
 import itertools
@@ -102,8 +102,9 @@ def stopped(settled=True):
     """Stops the clock during the block, so that only `advance` moves it. A test can then check the state just
     before and just after a timeout.
 
-    With `settled=False` the block begins without waiting until all processes are idle. That is enough to keep
-    a timer from expiring. With many processes on a busy machine, the wait can take a minute.
+    With `settled=False` the block begins without waiting until all processes are idle. Use this if the test
+    only needs to keep a timer from expiring. Waiting until all processes are idle can take a minute if there
+    are many of them and the machine is busy.
     """
     _shared[STOPPED] = 1
     try:

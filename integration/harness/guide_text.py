@@ -7,8 +7,8 @@ CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 
 class Section:
-    """One section of a guide. Tests unpack all of `commands`, so that they fail when a command is added to
-    the section."""
+    """One section of a guide. Tests unpack the whole list of commands, as in `start, stop =
+    section.commands`, so that they fail when someone adds a command to the section."""
 
     def __init__(self, page, title):
         parts = re.split(r"^##? ", (GUIDES / f"{page}.md").read_text(), flags=re.M)

@@ -134,7 +134,8 @@ class Sidecar(Process):
         return [*self.prefix, self.program, "run", "-c", str(self.config)]
 
     def extra_environment(self):
-        # The guides keep their keys below ${HOME}, and two sidecars must not share them.
+        # The guides' commands put the key store below ${HOME}, and two sidecars must not share that
+        # directory.
         return {"HOME": str(self.directory), **self.environment}
 
     def start(self):
@@ -186,8 +187,8 @@ class Sidecar(Process):
     def reload(self, body=None, allow="keys"):
         """Rewrites the file and returns the status and JSON body of POST /reload.
 
-        Tests that share a sidecar leave their keys behind, so by default the reload is allowed to drop
-        idempotency keys.
+        When tests share a sidecar, its store still holds the idempotency keys of earlier tests. So by
+        default, the reload is allowed to drop those keys.
         """
         if body is not None:
             self.body = body

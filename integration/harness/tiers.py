@@ -73,8 +73,8 @@ def pytest_runtest_setup(item):
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
-    """Turns a skip into a failure in the first tier, which must be the same on every machine, and in CI,
-    which has every tool."""
+    """Turns a skip into a failure in two cases. Tests of the first tier must run on every machine. In CI, all
+    tests must run, because every tool is installed there."""
     result = (yield).get_result()
     required = os.environ.get("CI") or is_marked(item, "first")
     if result.skipped and required and NOT_APPLICABLE not in str(result.longrepr):

@@ -30,7 +30,8 @@ class UpstreamConnection:
 
     def next_head(self):
         """Returns the next request's headers, or None at the end of the connection. While `state` is "idle",
-        it only peeks at the socket, so that settled() can still see any pending bytes."""
+        this method only peeks at the socket. Any pending bytes thus stay in the socket, where settled() can
+        see them."""
         self.state = "idle"
         self.replied = False
         if not self.wire.buffer:
@@ -111,8 +112,8 @@ class Exchange:
                 self.upstream._note(self.upstream.truncated, self.request)
                 raise
             with self.upstream._changed:
-                # A script may respond before it reads the body. If the next test has begun since then, do not
-                # record the request for that test.
+                # A script may respond before it reads the body. The test may then have ended before the body
+                # arrives. In that case, do not add the request to the next test's records.
                 if not self.connection.replied or self.clears == self.upstream.clears:
                     self.upstream.requests.append(self.request)
                     self.upstream._changed.notify_all()
@@ -198,8 +199,9 @@ class ScriptedUpstream:
 
     def defer_accepts(self):
         """Sets TCP_DEFER_ACCEPT, so that a request with an idempotency key can arrive while the clock is
-        stopped. Without that option, the sidecar waits until its connection is accepted, and checks for that
-        on a timer, which would never fire."""
+        stopped. Without that option, the sidecar sends such a request only after the upstream has accepted
+        the connection. The sidecar polls for that with a timer, which never fires while the clock is
+        stopped."""
         self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, DEADLINE)
 
     def clear(self, script=respond_ok):

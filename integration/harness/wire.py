@@ -23,7 +23,8 @@ STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) ([1-9][0-9][0-9]) ([\t\x20-\x7e\x80-\
 REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff]+) (HTTP/1\.[01])\Z")
 CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\Z")
 LINE_MAX = 1 << 20
-# A close that takes longer than this could be an idle timeout instead of the expected close.
+# How long to wait for the proxy to close a connection. If a test waited longer, it could mistake an idle
+# timeout for the close that it expects.
 CLOSE_SECONDS_MAX = 10.0
 OVER_HTTP2 = os.environ.get("OUTRIDER_CLIENT") == "http2"  # see over_http2.py
 LISTENER_PORTS = set()  # only these use HTTP/2; admin ports and services keep HTTP/1.1
@@ -285,7 +286,8 @@ def unsent_bytes(sock):
 
 
 def pieces(data, rng):
-    """Cuts data at random: single bytes at first (headers), growing towards the end (bodies)."""
+    """Splits the data into pieces of random size. The first pieces, which hold the headers, have only a few
+    bytes. Later pieces, which hold the body, are larger."""
     at = 0
     while at < len(data):
         top = 3 if at < 64 else 64 if at < 1024 else 16384

@@ -118,8 +118,9 @@ class World(contextlib.ExitStack):
                 + toml_table("[store.keys]", self.store_settings()))
 
     def make_payers(self, ports):
-        # A "correction" is a valid payment that reuses the key of a declined one. Send none with these two
-        # settings, because an earlier attempt of the declined payment may have taken effect.
+        # A "correction" is a valid payment that reuses the key of a declined one. Send no corrections with
+        # "reexecute" or "retry", because an earlier attempt of the declined payment may then have taken
+        # effect.
         resends = self.scenario.on_unknown == "reexecute" or self.scenario.feature == "retry"
         return Payers(ports, RATE, repeats=True, two_callers=True,
                       reencodes=self.scenario.on_unknown == "exactly-once",
@@ -213,9 +214,9 @@ class World(contextlib.ExitStack):
                      if one.shop is shop and one.sidecar not in processes]
         for process in (*survivors, *processes):
             os.killpg(process.child.pid, signal.SIGSTOP)
-        # Count the payments that the kill may interrupt before the shop has seen them. Those that are next in
-        # line in the sidecar count only if the sidecar is killed, because a surviving sidecar releases their
-        # keys.
+        # Count the payments that the kill may interrupt before the shop has seen them. These include the
+        # payments that the sidecar was about to send (NEXT_IN_LINE), but only if the sidecar is killed. A
+        # surviving sidecar releases the keys of those payments.
         unseen = self.unread(shop) + (0 if processes == (shop,) else NEXT_IN_LINE)
         for process in processes:
             process.kill()
@@ -276,7 +277,7 @@ def kill_application(world):
 
 
 def kill_replica(world):
-    """Kills a replica while its service restarts, and then one whose service is busy."""
+    """Kills a replica twice: first while its service is restarting, and then while its service is busy."""
     sidecar, shop = world.victim()
     with world.replica_down():
         world.kill(shop, shop)
@@ -373,8 +374,8 @@ def pairs_of(scenario):
 
 
 def chosen_scenarios(seed):
-    """Greedily picks scenarios until all pairs of values are covered. gunicorn does not support HTTP/2, so
-    Node replaces it in those scenarios."""
+    """Greedily picks scenarios until all pairs of values are covered. The scenarios with the feature "http2"
+    use Node, because gunicorn does not support HTTP/2."""
     candidates = valid_scenarios()
     random.Random(seed).shuffle(candidates)
     uncovered = set().union(*map(pairs_of, candidates))

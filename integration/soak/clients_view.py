@@ -15,8 +15,8 @@ The only permitted statuses are 201, 409, 502, 503 and 504.
                                [--sidecars N] [--break …]
 
 A log or memory store belongs to one sidecar. A sidecar with a memory store is paused but never killed.
-`--break` tests the checker, which must report violations. `unprotected` omits [route.idempotency], and
-`forgetful` kills a sidecar with a memory store.
+`--break` tests the checker, which must report violations. `--break unprotected` omits
+[route.idempotency]. `--break forgetful` kills a sidecar that has a memory store, so that it loses its keys.
 The seed reproduces the choices of the clients and of the fault injector, but not their interleaving.
 
 OUTRIDER_BIN names the program. Exit code: 0 no violation, 1 violations, 2 usage.
@@ -347,9 +347,9 @@ class Run:
 
         for number, sidecar in enumerate(self.world.sidecars):
             try:
-                # Wait until all workers are connected, because a successful request shows that for only one
-                # worker. Each worker has its own connection to Redis, and backs off between attempts to
-                # reconnect.
+                # Each worker has its own connection to Redis, and backs off between attempts to reconnect. A
+                # successful request proves only that one worker is connected, so first wait until all of them
+                # are.
                 if self.world.store.redis:
                     wait_until(lambda one=sidecar: reaches_redis(one), 30)
                 wait_until(lambda n=number: serves(n), 30)
@@ -358,8 +358,8 @@ class Run:
                                      f"{self.world.sidecars[number].log()}") from None
 
     def ask_again(self):
-        """Resends each key to a random sidecar. A success must be replayed, and a key without a result may
-        get one."""
+        """Resends each key to a random sidecar. A transfer that has succeeded must get a replay. A transfer
+        that has no result yet may get its result now."""
         shared = iter(list(self.transfers))
         lock = threading.Lock()
 
@@ -374,8 +374,8 @@ class Run:
                 number = rng.randrange(len(self.world.sidecars))
                 observed = len(transfer.successes)
                 client = self.send(transfer, number, TIMEOUT, kept.pop(number, None))
-                # The faults are over, but a persistent connection may have closed, and a sidecar may only now
-                # notice that its Redis connection has. So retry for a while.
+                # The faults are over, but a persistent connection may have been closed. Also, a sidecar may
+                # notice only now that its Redis connection is broken. So retry for a while.
                 until = clock.now() + TIMEOUT
                 while (client is None or transfer.tries[-1].status == 503) and clock.now() < until:
                     if client:

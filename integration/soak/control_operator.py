@@ -2,8 +2,8 @@
 
   backup   saves a backup under load, often while the first endpoint is cut off
   restore  restores any earlier backup, often while one node keeps running with its old data
-  rescue   kills all nodes, saves the directories of two, and restores the better backup
-  move     gives a node a new address, and leaves the other nodes' files outdated
+  rescue   kills all nodes, backs up the data directories of two, and restores the more recent backup
+  move     gives a node a new address, and does not update the other nodes' config files
   replace  removes a node with its data, and adds an empty one
 
 A restore breaks the single order of writes that control_view.py checks. Instead, each write has its own key,
@@ -11,8 +11,8 @@ and these rules must hold:
 
   * Every node has each acknowledged write, unless the operator restored a backup that began before the write.
   * A restored cluster has a new id, and revisions above all earlier ones.
-  * No node exits by itself, and no message advises giving up data. The operator never starts a node whose
-    data is lost, so such advice would be wrong.
+  * No node exits by itself, and no log message advises discarding a node's data. The operator never starts
+    a node whose data is lost, so such advice would be wrong.
 """
 import contextlib
 import itertools

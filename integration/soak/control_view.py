@@ -9,13 +9,14 @@ These faults run one at a time:
   pause      SIGSTOP, and later SIGCONT
   partition  nodes cannot reach each other, also in one direction only (peer_relay.py)
   power      kill -9 of one or all nodes, which lose some or all unsynced data (faulty_disk.py)
-  disk       fdatasync fails or the disk is full: the node must exit with the reason, and recover later
+  disk       fdatasync fails or the disk is full: the node must log the error, exit, and recover later
   slow       syncs take up to 2 s at one node, or longer than an election timeout at all nodes
   clock      wall clocks jump by up to days; monotonic clocks run 5 % fast or slow (faulty_clock.py)
   link       packets are dropped or delayed, or an interface goes down (links.py); excludes partition
 
-With an operator's backup, restore, rescue, move or replace among the faults, control_operator.py checks the
-run. Otherwise, after the last fault:
+--faults also accepts the steps of a simulated operator: backup, restore, rescue, move and replace. If any of
+them is selected, control_operator.py checks the run. Otherwise, these conditions must hold after the last
+fault:
 
   * One order of all writes explains every response (see control_history.py).
   * Every acknowledged write is in that order at its revision. All nodes have the same order and hash.
@@ -110,7 +111,8 @@ def evaluate(world, history, watchers, holders, compacted, options):
                                RATE_ERROR if "clock" in options.faults else 0.0)))
     begin = max(FIRST_REVISION, compacted + 1)
     for node in world.nodes:
-        # A late write may follow `last`. No watch has delivered it, so ignore it.
+        # A delayed write may take effect after revision `last`. No watch has delivered that write, so ignore
+        # it.
         kept = {revision: changes
                 for revision, changes in history_of(node, begin, last).items() if revision <= last}
         if kept != {revision: order.get(revision) for revision in range(begin, last + 1)}:

@@ -134,7 +134,8 @@ def two_processes_of_one_name_never_both_lead(network, start):
     duplicate = start(Voter(first.member, network.ports[4]))
 
     def leader():
-        # A member with the same token in two rounds was the leader for the whole time between them.
+        # Poll all processes twice. A process that reports the same fencing token both times was the leader
+        # for the whole time in between.
         rounds = [{(one, token) for one in (*voters, duplicate) if (token := one.token())} for _ in range(2)]
         steady = rounds[0] & rounds[1]
         assert len(steady) <= 1, "two processes lead"
@@ -147,7 +148,8 @@ def two_processes_of_one_name_never_both_lead(network, start):
         line, = (line for line in one.log().splitlines()
                  if f"two processes are running as member {first.member}" in line)
         assert f"{links.address(first.machine.number)}:7000" in line and f"{links.address(4)}:7000" in line
-    # Once only one process has the name, its vote counts again. There would be no majority without it.
+    # After the duplicate is killed, only one process has the member's name, so that member's vote counts
+    # again. The leader is killed next, and the election of a new leader needs that vote for a majority.
     duplicate.kill()
     wait_until(lambda: [one for one in others if one.token()])[0].kill()
     wait_until(lambda: any(one.alive() and one.token() for one in voters), 60,

@@ -284,7 +284,8 @@ def left_over(sidecar):
 
 
 def count_lines(sidecar, clients):
-    """Returns the access log's violations. Duplicates show only for targets that a single request uses."""
+    """Returns the access log's violations. A request that was logged twice can be detected only if no other
+    request has the same target."""
     lines = collections.Counter(line["path"] for line in sidecar.access_lines())
     unique = {target for target in lines.keys() | clients.responded.keys() if "?n=" in target}
     twice = [target for target in unique if lines[target] > 1]

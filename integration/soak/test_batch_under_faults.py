@@ -1,5 +1,6 @@
-"""Tests batches in three formats on routes that are safe, atomic, or may write partially, while the servers
-and the sidecar stop and restart.
+"""Tests batching while the upstream servers and the sidecar stop and restart. Each of three batch formats is
+tested on three routes: a safe route, an atomic route, and a route whose server may store only part of a
+batch.
 
 Clients send bad items, upload slowly, reuse their keys, and disconnect. OUTRIDER_SEED repeats the choices of
 a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).

@@ -153,8 +153,9 @@ def test_linearizable_under_network_faults(rng, report):
                           ("lost", "was acknowledged, and revision"), ("twice", "repeated or invented"),
                           ("stale", "and before it began revision"), ("careless", "took effect 2 times")])
 def test_checker_detects_a_violated_guarantee(rng, how, what):
-    # A stale read needs a lagging node, which was paused while the others continued. A duplicate write needs
-    # a response that arrived too late.
+    # These two violations need several faults to show up. A stale read needs a node that lags because it was
+    # paused while the others continued. A duplicate write needs a response that arrives after the client's
+    # timeout.
     more = {"stale": ["--faults", "pause", "--strikes", "6"],
             "careless": ["--strikes", "6"]}.get(how, ["--strikes", "1"])
     summary, found = run(rng, "--break", how, "--holders", "0", *more, seconds=60)

@@ -72,7 +72,7 @@ class History:
 
 
 class Client:
-    """A thread that calls random nodes in sequence over persistent connections.
+    """A thread that makes one call at a time, each to a random node, over persistent connections.
 
     Half of its writes use a session, and are retried at any node until their outcome is known.
     """
@@ -171,7 +171,8 @@ class Client:
         return self.session is not None
 
     def _try(self, node, call, path, body, in_session):
-        # Short timeouts cause unknown outcomes. Calls that are retried get the shortest.
+        # Short timeouts cause unknown outcomes. Calls in a session, which can be retried, may get the
+        # shortest timeout.
         timeout = self.rng.choice([0.003, 0.02, 0.5, 2.0] if in_session else [0.02, 0.5, 2.0, 2.0])
         call.node = node.node_name
         said = {"outrider-session": self.session,
@@ -313,7 +314,8 @@ def history_of(node, begin, until):
 
 
 class Compactor:
-    """A thread that compacts repeatedly, but only revisions that every watch has delivered."""
+    """A thread that repeatedly compacts old revisions. It compacts a revision only after every watch has
+    delivered it."""
 
     def __init__(self, nodes, watchers, seed, stop):
         self.nodes = nodes

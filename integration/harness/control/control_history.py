@@ -3,16 +3,18 @@
 The order comes from the cluster itself, through a watch from the first revision. If the cluster is
 linearizable, every response agrees with that order:
 
-  * A write that was acknowledged with revision r is revision r, with these changes. No value appears twice.
+  * If a write was acknowledged with revision r, then revision r contains exactly that write's changes.
+  * No write takes effect twice.
   * A write that was definitely refused does not appear. A write without a response may appear.
   * A read returns the state at the revision that its response names, including whole ranges.
   * A comparison in a transaction uses the state before that transaction.
-  * A call's revision is not below any revision observed before the call began; a write's is above. This holds
-    for linearizable reads and for all writes that took effect. Serializable reads and watches may lag, but
-    later calls must not go back behind a revision that they have shown.
+  * A linearizable read returns a revision at least as high as any that was observed before the read began.
+    A write that took effect has a higher revision than any that was observed before the write began.
+    Serializable reads and watches may lag, but the revisions that they return also count as observed.
   * A watch delivers each revision once, in order, with all its changes.
 
-Revisions make a search unnecessary, so the check costs about as much as a sort.
+The revisions already give the order, so the check does not have to search for one. It costs about as much as
+a sort.
 """
 import bisect
 import collections

@@ -85,8 +85,9 @@ class Holder:
 def check_leases(leases, watches, fast=0.0):
     """Yields a sentence for each lease that expired early. `watches` is as in control_history.
 
-    A watch delivers a deletion only after it has happened, so an event that arrives too early proves that the
-    lease expired too early. `fast` is the fraction by which a leader's clock may run fast.
+    A watch reports the deletion of a lease's key only after the lease has expired. So if the deletion is
+    reported before the TTL has passed, the lease expired too early. `fast` is the fraction by which a
+    leader's clock may run fast.
     """
     of_key = {lease.key: lease for lease in leases}
     for name, events in watches.items():

@@ -286,7 +286,7 @@ def ctl_at(nodes, *words):
 
 
 def proposed_revision(backup):
-    """Returns the number in the command that a restore without --revision prints."""
+    """Returns the revision that `ctl snapshot restore` suggests when it is run without --revision."""
     return int(run("ctl", "snapshot", "restore", backup).stderr.split()[-1])
 
 

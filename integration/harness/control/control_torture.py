@@ -173,8 +173,8 @@ class Killer:
         clock.sleep(self.rng.uniform(0, most))  # pause between faults
 
     def progress(self):
-        """Waits until a write that begins after this call is acknowledged. Each client may already have one
-        write in flight, so that takes one more acknowledgment than there are clients."""
+        """Waits until a write that begins after this call is acknowledged. Each of the N clients may already
+        have one write in flight, so this waits for N + 1 acknowledgments."""
         goal = self.history.acknowledged + self.clients + 1
         wait_until(lambda: self.history.acknowledged >= goal, DEADLINE, "another acknowledged write")
 
@@ -247,7 +247,8 @@ class Killer:
         return names(victims)
 
     def disk(self):
-        """Breaks or fills one disk. Its node must exit with the reason, and recover when the disk heals."""
+        """Breaks or fills one node's disk. The node must log the disk error and exit. It must start again
+        once the disk is repaired."""
         node = self.victims()[0]
         full = self.rng.random() < 0.5
         node.child.expect_exit()
@@ -286,7 +287,8 @@ class Killer:
             node.kill()
 
     def slow(self):
-        """Delays syncs at one node or all, even beyond the election timeout, and may kill the leader.
+        """Delays the disk syncs of one node or all nodes, and sometimes also kills the leader. The delay may
+        exceed the election timeout.
 
         Writes must continue, and acknowledged writes must survive.
         """
@@ -310,7 +312,8 @@ class Killer:
         return f"{names(victims)}: {seconds} s{killed}"
 
     def clock(self):
-        """Moves wall clocks by seconds or days, either way. Monotonic clocks drift during the whole run."""
+        """Moves wall clocks forward or backward, by seconds or up to days. The monotonic clocks do not jump;
+        they drift during the whole run."""
         jumps = []
         for node in self.victims():
             jump = self.rng.choice([-1, 1]) * 10 ** self.rng.uniform(0.5, 6)

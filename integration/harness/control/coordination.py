@@ -59,8 +59,8 @@ class Stream:
         text = body if isinstance(body, str) else json.dumps(body)
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
         self.connection.connect()
-        # Keep the socket, because http.client drops its reference if the response is the last one on the
-        # connection.
+        # Keep a reference to the socket. http.client drops its own reference if the server announces that it
+        # will close the connection after this response.
         self.socket = self.connection.sock
         self.connection.request("POST", path, body=text)
         self.response = self.connection.getresponse()
@@ -195,8 +195,8 @@ class Cluster:
         return response
 
     def body(self, path, body, member=None):
-        """Like `ok`, but checks and removes the response's "header". Its numbers must be positive and encoded
-        as strings."""
+        """Like `ok`, but checks and removes the response's "header". The numbers in that header must be
+        positive and encoded as strings."""
         response = self.ok(path, body, member)
         header = response.pop("header")
         for name in ("cluster_id", "member_id", "revision", "raft_term"):

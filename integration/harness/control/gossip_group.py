@@ -28,9 +28,11 @@ class OnMachine(Sidecar):
 
 
 class Member(OnMachine):
-    """Responds with its name, and routes the host `call` to the members of `ledger`.
+    """A sidecar that takes part in gossip. It forwards requests for the host `call` to the members of the
+    service `ledger`, and responds to all other requests with its own name.
 
-    `join` holds members or addresses. `more` holds further sections of the configuration.
+    `join` lists the seeds to join, as Member objects or addresses. `more` holds further sections of the
+    configuration.
     """
 
     def __init__(self, name, join=(), service="ledger", keys=(KEY,), machine=None, more="", **options):

@@ -15,7 +15,8 @@ from harness.sidecar import wait_until
 
 
 class RollingRestarts:
-    """Writes through every sidecar and with `outrider ctl`. Leaving the context asserts that no write failed.
+    """A context manager that keeps sending writes, both through every sidecar and with `outrider ctl`. On
+    exit, it asserts that no write failed.
 
     `control` holds the sidecars' [control] settings, which must include one secret. `program` is the binary
     that the nodes, the sidecars and `ctl` start with.

@@ -1,8 +1,8 @@
-"""A service of real sidecars around a control plane, for the tests of rollouts.
+"""The sidecars of one service, together with their control plane, for the tests of rollouts.
 
-Each sidecar reaches the control plane through relays of its own, and a test cuts it off by stopping them.
-With a links.Network, each sidecar lives in a network namespace, and is cut off by dropping its packets
-instead.
+Each sidecar reaches the control plane through its own relays. A test disconnects a sidecar by stopping those
+relays. With a links.Network, each sidecar runs in a network namespace, and a test disconnects the sidecar by
+dropping its packets instead.
 """
 import collections
 import contextlib

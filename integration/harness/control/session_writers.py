@@ -1,7 +1,7 @@
 """Writers that retry each write at any node until it is acknowledged.
 
-The writes are unconditional puts, so a key's version counts how often they were executed, and reveals a
-duplicate.
+The writes are unconditional puts, so each execution increments the key's version. A version that is higher
+than the number of writes therefore reveals a duplicate.
 """
 import contextlib
 import http.client

@@ -1,11 +1,12 @@
 """Injects disk errors and power losses into a node that runs with libfaulty_disk.so (tests/faulty_disk).
 
-The library journals the node's file operations, from which a VirtualDisk knows what is synced. A power loss
-rebuilds the directory from the synced state and a random part of the rest:
-  * Name changes since the directory's last fsync survive up to some point in their order, as on journalling
-    file systems. A synced file is still lost if its directory entry is lost.
-  * Data and sizes since the file's last fdatasync survive up to some write. Later writes survive page by page
-    or sector by sector in any order, and the old bytes remain in the gaps.
+The library records the node's file operations in a journal. A VirtualDisk replays that journal to learn which
+operations were synced. A simulated power loss rebuilds the directory from the synced state, plus a random
+part of the unsynced operations:
+  * Of a directory's changes since its last fsync, the first N survive, for a random N. Journaling file
+    systems behave like this. Even a synced file is lost if its directory entry is lost.
+  * Of a file's writes and truncations since its last fdatasync, the first N survive. Individual pages or
+    sectors of later writes may survive too, and the other pages or sectors keep their old bytes.
 """
 import errno
 import mmap
@@ -166,7 +167,7 @@ class VirtualDisk:
         self.syncs.clear()
 
     def catch_up(self, path, inode=None):
-        """Adopts the files at `path` before a new process starts.
+        """Updates the model to match the real files at `path`, before a new process starts.
 
         A killed process may have made changes that it did not journal. They become pending operations.
         """

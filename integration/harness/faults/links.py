@@ -4,8 +4,9 @@ Unlike peer_relay.py, it drops packets silently: connections do not close, TCP b
 interfaces go down. The switch is a process that forwards frames between TAP devices, because some machines
 lack tc netem.
 
-The network needs no privileges, only a user namespace, in which enter() restarts the program. Most containers
-and some hardened kernels forbid user namespaces. In that case, enter() raises Unavailable with the reason.
+The network needs no privileges, only a user namespace. enter() creates that namespace, and restarts the
+program inside it. Most containers and some hardened kernels forbid user namespaces. In that case, enter()
+raises Unavailable with the reason.
 
 The switch reads these commands on stdin and replies `done`: `cut FROM TO`, `loss SHARE`, `delay SECONDS`,
 `heal`. Port 0 belongs to the clients and gets no loss or delay. The switch exits when stdin closes.
@@ -104,7 +105,8 @@ class Port:
     def know(self, ports):
         """Adds static ARP entries, which last until the interface goes down.
 
-        All namespaces share one table of 1,024 learned entries, which 32 machines would fill.
+        The kernel keeps at most 1,024 dynamically learned entries for all namespaces together. 32 machines
+        that all talk to each other would reach that limit.
         """
         lines = "".join(f"neigh replace {address(port.number)} lladdr {hardware_address(port.number)} dev "
                         f"{DEVICE}\n" for port in ports)

@@ -4,12 +4,13 @@ The relays run in their own process, so that the tests' threads cannot delay an 
 privileges. All nodes connect to the same relay for a given peer, so the relay reads the handshake to learn
 which node is calling.
 
-A held direction acts like a network that drops packets. Data and closes wait until the partition heals, as
-with TCP's retransmissions, and handshakes get no reply. Unlike in a real network, the opposite direction
-never stalls. A delay applies to all directions.
+`hold` blocks the traffic from one node to another, like a network that drops packets. Data and connection
+closes are delivered only after `heal`, as if TCP had retransmitted them. Handshakes get no reply. Unlike in a
+real network, traffic in the opposite direction never stalls. `delay` applies to all traffic.
 
-The process reads `hold FROM TO`, `delay MILLISECONDS` and `heal` (which ends both) on stdin. It replies
-`done` when the command is in force, and exits when stdin closes. `move NAME PORT` gives a relay a new port.
+The process reads `hold FROM TO`, `delay MILLISECONDS` and `heal` on stdin. `heal` ends all holds and the
+delay. The process replies `done` when the command is in force, and exits when stdin closes. `move NAME PORT`
+gives a relay a new port.
 """
 import json
 import os
@@ -164,7 +165,8 @@ class Relay:
         self._settle(pair)
 
     def _blocked(self, end):
-        """Returns whether this end's data must wait: its direction is held, or its name is unknown."""
+        """Returns whether the data read from this end must wait, because its direction is held or its sender
+        has not been identified yet."""
         if end.other.name is None:
             return bool(self.held)  # the caller is still unknown
         return end.name is None or (end.name, end.other.name) in self.held

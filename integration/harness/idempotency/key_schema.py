@@ -30,9 +30,10 @@ def with_length(part):
 
 
 class Key:
-    """One request with a key. `connection` has the role of a sidecar.
+    """One request with an idempotency key. `connection` is logged in with a sidecar's database role.
 
-    An `exclusive` key is a UUID. `scope` stands for the namespace and for the scope without credentials.
+    An `exclusive` key is a random UUID on an exactly-once route (filters/idempotency/rules/key.h). `scope` is
+    one string that represents both the route's namespace and all scope values other than the credentials.
     """
 
     def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1",
@@ -47,7 +48,7 @@ class Key:
         self.label = (b"payments", self.name, f"request-1 HTTP {target} shop".encode())
 
     def operation_input(self, fingerprint):
-        """Follows filters/idempotency/rules/key.h."""
+        """Returns the input of the operation's digest, as filters/idempotency/rules/key.h specifies it."""
         return (with_length(b"outrider operation 2") + digest(self.name, self.scope) + fingerprint
                 + with_length(self.partition.encode()))
 
@@ -176,7 +177,8 @@ def interleavings(isolations):
 
 
 def bookings_of_interleavings(server, report, isolations, exclusive):
-    """Runs each interleaving of two attempts, and then one more retry. Returns each one's number of commits.
+    """Runs each interleaving of two attempts, and then one more retry. Returns the number of committed
+    bookings for each interleaving.
 
     Without `report`, the sidecars die before they record a response. With an `exclusive` key, each attempt
     has its own credentials and its own body.
@@ -196,7 +198,8 @@ def bookings_of_interleavings(server, report, isolations, exclusive):
             names[key.name] = repr(case)
             attempts = [attempt(sent_as(key, number), handlers[number], isolation, mark_first, commit, report)
                         for number, commit in enumerate(commits)]
-            # A blocked attempt loses its turn, and catches up when the other one has ended.
+            # An attempt that is blocked on a lock makes no progress in its turn. The second loop runs the
+            # remaining steps of both attempts.
             for turn in order:
                 next(attempts[turn], None)
             for _ in itertools.zip_longest(*attempts):

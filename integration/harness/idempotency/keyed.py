@@ -100,7 +100,8 @@ class Redis:
 # ---- stores ------------------------------------------------------------------------------------------------
 
 
-# An entry's age follows from its TTL, so this script shortens each TTL by ARGV[1] milliseconds.
+# The store derives an entry's age from its remaining TTL. To make all entries older, this script shortens
+# each TTL by ARGV[1] milliseconds.
 AGE_ENTRIES = """
 for _, name in ipairs(redis.call('KEYS', '*')) do
   local life = redis.call('PTTL', name)
@@ -108,8 +109,9 @@ for _, name in ipairs(redis.call('KEYS', '*')) do
 end
 return 1
 """
-# Outrider adds a millisecond whenever it reads an entry's remaining life, so that no attempt ends early.
-# While the clock is stopped, pass_time() has to compensate for that.
+# Outrider adds a millisecond whenever it reads an entry's remaining TTL, so that no attempt ends early. While
+# the test's clock is stopped, that millisecond never elapses. pass_time() therefore ages the entries by this
+# many extra milliseconds.
 REDIS_ROUNDING_MS = 10
 
 
@@ -178,9 +180,10 @@ class StoreKind:
 
 
 def warm_up_body():
-    """Returns a route whose requests claim a key and reach no upstream, so they leave no record."""
-    # Use `discover`. With `endpoints` on loopback, the sidecar would take this cluster for its own service,
-    # find that service dead, and close its ports and connections.
+    """Returns a route for probing the store. Its requests claim a key but reach no upstream, so the key is
+    released again."""
+    # Use `discover`. With a loopback address in `endpoints`, the sidecar would assume that this cluster is
+    # its own service. It would find that service dead, and would close its own ports and connections.
     return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere",
                   idempotency={"store": "keys"})
             + cluster("nowhere", discover="dns:localhost:1", limits={"hold": "0s"}))

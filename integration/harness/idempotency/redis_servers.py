@@ -122,9 +122,12 @@ class Server(Process):
 
 
 class Cluster(contextlib.ExitStack):
-    """A Redis Cluster whose `masters` share the slots evenly. Each of them has `replicas` replicas, and
-    `empty` further masters have no slot. The attributes `slot`, `owner` and `replicas` describe the shard of
-    `tag`."""
+    """A Redis Cluster whose `masters` share the slots evenly. Each of these masters has `replicas` replicas.
+    `empty` is the number of additional masters that own no slot.
+
+    The attribute `slot` is the slot of the hash tag `tag`. The attributes `owner` and `replicas` are the
+    master and the replicas that serve that slot.
+    """
 
     def __init__(self, masters, replicas=0, tag="keys", lines=(), empty=0, **options):
         super().__init__()

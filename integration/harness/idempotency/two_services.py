@@ -19,8 +19,8 @@ def sidecar_of(section, listen, replacements):
     for old, new in replacements.items():
         text = text.replace(old, new)
     sidecar = Sidecar("", listeners=lambda one: text.replace(listen, f"127.0.0.1:{one.port}"))
-    # Use the default drain timeout. The harness's short one would cut off payments that the guide's
-    # configuration lets finish.
+    # Use the default drain timeout. The harness's shorter timeout would abort payments that have enough time
+    # to finish with the guide's configuration.
     del sidecar.drain_keys["timeout"]
     return sidecar
 

@@ -1,8 +1,8 @@
 """A real Kubernetes, run by scripts/cluster: either just the API server, or a whole single-node cluster.
 
-OUTRIDER_CLUSTER is the KUBE_DIR of a running cluster, which the fixture `whole_cluster` then uses.
-OUTRIDER_IMAGE_ARCHIVE is the Dockerfile's image, as a docker-archive. OUTRIDER_STATIC_BIN is the static
-program, from which an image is built if there is no such archive.
+  OUTRIDER_CLUSTER        the directory (KUBE_DIR) of a running cluster, for the fixture `whole_cluster`
+  OUTRIDER_IMAGE_ARCHIVE  the image built from the Dockerfile, in docker-archive format
+  OUTRIDER_STATIC_BIN     the statically linked program, used to build an image if there is no archive
 """
 import contextlib
 import http.client
@@ -268,7 +268,8 @@ class Namespace:
         return self.kubectl("apply", "-f", "-", input=text)
 
     def service_account(self, name, rules=()):
-        """Creates an account with a Role. Returns the environment in which a local sidecar uses it."""
+        """Creates a service account with a Role. Returns the environment variables that make a local sidecar
+        use this account."""
         server, metadata = self.server, {"metadata": {"name": name}}
         server.post(self.path("serviceaccounts"), metadata)
         server.post(self.path("roles"), metadata)
@@ -287,8 +288,8 @@ class Namespace:
 
     def grant(self, name, rules):
         """Replaces the rules of an account, and waits until they are in force."""
-        # The server authorizes from a cache. A dummy rule shows when the cache has picked up this version of
-        # the Role.
+        # The API server authorizes requests from a cached copy of the Role. Add a unique dummy rule. Once the
+        # server applies that rule, its cache has this version of the Role.
         marker = f"marker-{secrets.token_hex(4)}"
         self.server.patch(self.path("roles", name), {"rules": [*rules, rule(marker, "get")]})
         review = {"spec": {"user": f"system:serviceaccount:{self.name}:{name}",

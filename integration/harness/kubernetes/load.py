@@ -17,7 +17,8 @@ DIRECTIONS = itertools.cycle([(1, 2), (2, 1)])
 
 
 def transfer(key):
-    """Returns a request for `outrider ledger`. The key is also the reference in its journal."""
+    """Returns a request for `outrider ledger`. The idempotency key is also sent as the transfer's
+    `reference`, which the ledger writes to its journal."""
     source, target = next(DIRECTIONS)
     return "POST", "/transfers", json.dumps({"from": source, "to": target, "amount": 1, "reference": key})
 
@@ -25,8 +26,9 @@ def transfer(key):
 class Load:
     """Four clients, of which two keep their connections. None of them retries.
 
-    Each request is sent `copies` times with one Idempotency-Key. A request belongs to the step in which it
-    was sent. Times are on the monotonic clock, which all processes of the node share.
+    Each request is sent `copies` times with one Idempotency-Key. Each result is labeled with the test step
+    (see step()) during which its request was sent. Times are on the monotonic clock, which all processes of
+    the node share.
     """
 
     def __init__(self, namespace, service, port, copies=1, request=transfer, timeout=30):

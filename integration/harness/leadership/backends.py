@@ -22,8 +22,8 @@ class Backend:
     nodes: int = 3
 
     def running(self):
-        """Returns a context manager that starts a new control plane and yields it. For the backend in which
-        the members vote, it yields None."""
+        """Returns a context manager that starts a new control plane and yields it. For the backend MEMBERS,
+        which needs no control plane, it yields None."""
         return self.cluster(self.nodes) if self.cluster else contextlib.nullcontext()
 
     def marked(self, *names):

@@ -16,9 +16,14 @@ def digest(body):
 class BusyLedger(Ledger):
     """Records and returns the digest of each body.
 
-    /gated responds when `gate` is set, and /sleep/SECONDS after that time. /events streams events that carry
-    the request's fencing token, and /gated/events does so once the gate is set. With `hangs`, even health
-    checks wait for the gate. /early responds before it reads the body, and /echo returns the body itself.
+      /gated          responds once `gate` is set
+      /sleep/SECONDS  responds after that many seconds
+      /events         streams events that carry the request's fencing token
+      /gated/events   streams those events once `gate` is set
+      /early          responds before it reads the body
+      /echo           returns the body itself
+
+    With `hangs`, every request waits for `gate`, including health checks.
     """
 
     def __init__(self):

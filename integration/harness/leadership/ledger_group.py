@@ -122,7 +122,8 @@ class Group:
         self.starters.submit(sidecar.start).result()
 
     def freeze(self, sidecar):
-        """Sends SIGSTOP. Each freeze allows one late write per worker; see assert_writes_once_in_order()."""
+        """Sends SIGSTOP. After each freeze, each worker may send one write with an outdated fencing token;
+        see assert_writes_once_in_order()."""
         self.freezes += 1
         sidecar.signal(signal.SIGSTOP)
 

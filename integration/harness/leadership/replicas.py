@@ -15,7 +15,7 @@ class Replica(Ledger):
         self.log, self.cut, self.peers = [], False, []
         # A request for `slow_target` reads the position, and then waits for `may_respond`.
         self.slow_target, self.arrived, self.may_respond = None, threading.Event(), threading.Event()
-        # This many of the next health checks report the position before the last write.
+        # The number of upcoming health checks that will report an outdated position, one write behind.
         self.stale_checks = 0
         # A health check waits this many seconds after it has read the position.
         self.check_delay = 0

@@ -53,7 +53,7 @@ class Wrapper(Restartable):
         return "outrider exec: " in self.log(None)[self.log_before:]
 
     def expected_exit_code(self):
-        """A wrapper that has already had to kill its program must report that when it exits."""
+        """Returns 137 if the running wrapper has had to kill its program, and otherwise 0."""
         return 137 if self.alive() and " was killed because " in self.log(None)[self.log_before:] else 0
 
     def words(self, file):

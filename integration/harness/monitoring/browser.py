@@ -20,7 +20,8 @@ KEYS = {"Tab": "\ue004", "Enter": "\ue007", "Left": "\ue012"}
 
 
 class Browser:
-    """Drives one window. `scripts` enables JavaScript, and `awaits_pages` makes calls wait for a page."""
+    """Drives one window. `scripts` enables JavaScript. With `awaits_pages`, calls wait until the page has
+    loaded."""
 
     def __init__(self, width=1200, height=900, scripts=True, dark=False, awaits_pages=True):
         self.port = free_port()
@@ -62,8 +63,8 @@ class Browser:
         if self.session:
             with contextlib.suppress(OSError, AssertionError):
                 self._call("DELETE", self.session)
-        # Kill the driver's whole process group, which includes the browser. Without a WebDriver session, the
-        # browser would outlive the driver.
+        # Kill the driver's whole process group, which includes the browser. If there was no WebDriver session
+        # to delete above, the browser is still running, and would outlive the driver.
         os.killpg(self.driver.pid, signal.SIGKILL)
         self.driver.wait(DEADLINE)
         self.home.cleanup()

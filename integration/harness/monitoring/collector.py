@@ -94,7 +94,8 @@ class Span:
 
 
 class Collector(ScriptedUpstream):
-    """`spans` lists all received spans, in order for each worker. `respond` is the script for exports."""
+    """A trace collector. `spans` lists all received spans; the spans from any one sidecar worker are in
+    order. `respond` is the script that responds to each export request."""
 
     def __init__(self, respond=None, port=0):
         self.spans = []
@@ -118,7 +119,8 @@ class Collector(ScriptedUpstream):
             raise
 
     def of(self, path):
-        """Returns the span of the only request for this path, and its attempts' spans by start time."""
+        """Returns the span of the only request for this path, and the spans of its attempts, sorted by start
+        time."""
         def requests():
             assert not self.errors, self.errors
             return [span for span in self.spans if span.kind == SERVER and span["url.path"] == path]

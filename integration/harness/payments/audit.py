@@ -3,12 +3,14 @@
 These rules must hold for each payment:
 
   1. It took effect at most once, and each 2xx carries its own receipt.
-  2. Its retries end with its own 2xx or planned decline, within 30 s of some replica being able to serve it.
-  3. If rule 2 does not hold, the payment is listed for the operator and has a valid excuse. Either a Cut
-     occurred while it was in flight or next in line, or its own handler failed with a 5xx.
+  2. Its retries end with its own 2xx, or with a decline if the test planned one. That result arrives within
+     30 s after some replica is able to serve the payment.
+  3. If rule 2 does not hold, the payment is listed for the operator and has a valid excuse. One excuse is
+     that its own handler failed with a 5xx. The other is that an interrupting fault (see Cut) occurred while
+     the payment was in flight, or was "next in line", which means that the sidecar was about to send it.
   4. Where at most one execution is guaranteed, its handler ran at most once, even if nothing was committed. A
      run does not count if its status released the key, or caused a batch to be split.
-  5. A retry after its result gets that result again, and another caller's duplicate of it gets no 2xx.
+  5. Once it has a result, a later retry gets the same result. A duplicate from another caller gets no 2xx.
 
 A lock, a reload, a handover or an unavailable store is not a valid excuse. `audit` does no I/O. Its
 input comes from harness/payments/payers.py and harness/payments/audited_shop.py. All times are
@@ -84,9 +86,10 @@ class Cut(Fault):
     """A fault that interrupts requests at the replica `where`: a kill, a drain timeout, or the expiry of a
     leader's lease.
 
-    The cut may also excuse up to `unseen_max` payments that no handler has seen, because they were sent but
-    not read yet, or were next in line. A service that outlives the cut may go on reading such payments for
-    `backlog_seconds`.
+    A cut excuses the payments whose handlers it interrupts. It also excuses up to `unseen_max` "unseen"
+    payments, which had not reached a handler yet. Either the sidecar was about to send such a payment, or the
+    service had not read it yet. If the service survives the cut, it may take up to `backlog_seconds` to read
+    the payments that were already sent.
     """
     where: str
     unseen_max: int = 0
@@ -99,8 +102,8 @@ class Cut(Fault):
 
 
 def booking_violations(payment, receipts):
-    """Checks rule 1. `receipts` has a dict for each committed payment, whose entries must appear in the JSON
-    body of a 2xx response."""
+    """Checks rule 1. `receipts` has one dict for each time that the payment was committed. The JSON body of
+    each 2xx response must contain all entries of one of these dicts."""
     found = []
     if len(receipts) > 1:
         found.append(f"took effect {len(receipts)} times")
@@ -149,14 +152,18 @@ def deadline_of(payment, faults):
 
 
 def take_excuse(payment, executions, unseen_left):
-    """Checks rule 3. `unseen_left` maps each Cut to how many more payments it may excuse that no handler has
-    seen (see Cut.unseen_max)."""
+    """Returns whether the payment has an excuse under rule 3.
+
+    A payment is "unseen" if it had not reached a handler when a Cut occurred. Each Cut may excuse only a
+    limited number of unseen payments. `unseen_left` maps each Cut to its remaining number, and this function
+    decrements that number when it excuses an unseen payment.
+    """
     if any(one.status >= 500 for one in executions):
         return True
     if any(cut.interrupts(payment, one) for cut in unseen_left for one in executions):
         return True
-    # A payment that has reached a handler can be waiting in a queue again only if its batch was rejected with
-    # a 4xx. In any other case, it does not count as unseen.
+    # A payment that has reached a handler normally does not count as unseen. The exception is a payment whose
+    # batch was rejected with a 4xx, because the sidecar may have queued that payment again.
     if any(one.status // 100 != 4 for one in executions):
         return False
     for cut, left in unseen_left.items():

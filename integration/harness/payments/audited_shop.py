@@ -1,11 +1,12 @@
 """Runs a shop on PostgreSQL, and reads its records for audit.py.
 
 audited_shop.js and audited_shop_wsgi.py are the same shop for Node and for gunicorn. A payment takes 20 ms
-before its commit, and 20 ms after it. The shop commits each request that it gets, except in these cases:
+before its commit, and 20 ms after it. By default, the shop commits every request that it gets, even a
+duplicate. It has three ways to prevent duplicates:
 
-  * It marks its transaction if the request has a claim.
-  * With UNIQUE_INDEX, it responds to a duplicate payment with the first one's result.
-  * With the variable OWN_KEYS, it keeps a table of keys in its own transaction.
+  * If the request has an Outrider-Claim header, the shop calls outrider.mark() in its transaction.
+  * With UNIQUE_INDEX, the shop responds to a duplicate payment with the first payment's result.
+  * With the environment variable OWN_KEYS, the shop records each key in a table, in the same transaction.
 
 POST /pay/bulk commits a list of payments, or declines the whole list.
 While the file "hold" exists in its directory, a handler waits between its commit and its response. While the
@@ -49,8 +50,8 @@ class AuditedShop(Process):
         return ["env", *(f"{name}={value}" for name, value in self.variables.items()), *self.words]
 
     def ready(self):
-        """Returns whether the shop is ready. This takes a request, because gunicorn listens before it has a
-        worker."""
+        """Returns whether the shop is ready. An open port does not prove that, because gunicorn listens
+        before it has a worker. So this sends a request."""
         try:
             with RawClient(self.port) as client:
                 return self.words[0] == "node" or ask(client, last=True).status == 200

@@ -8,7 +8,8 @@ from harness.guide_text import Section
 GUIDE = Section("batch-own-service", "Example: Express and PostgreSQL")
 SQL, SCRIPT, TOML = GUIDE.blocks
 TABLES = SQL + "GRANT ALL ON bookings TO app"
-# Node loads this before the guide's script. It writes the journal of audited_shop.py.
+# Node loads this code before the guide's script. The code records each query in a journal, in the format that
+# audited_shop.py reads.
 JOURNAL = """
 const { prototype } = require('pg').Pool, { query } = prototype
 const now = () => Number(process.hrtime.bigint()) / 1e9

@@ -46,16 +46,22 @@ class Payers:
     """Starts `rate` payments a second, on a thread of its own. A payment's tries rotate through `ports`.
 
     `declined` is the share of planned declines. `impatient` is the share of clients that abandon their first
-    try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
+    try within 100 ms. `request` is a function that returns the HTTP request for a payment, as bytes. The
+    request must have `Connection: close`.
 
-    With `repeats`, each payment is sent again after its result: at once, or after all faults. With
-    `two_callers`, every fourth payment is Bob's, and uses the same idempotency key as one of Ann's. Each
-    caller also sends a duplicate of the other's successful payments. `request` must then use the payment's
-    `caller` and `idempotency_key`.
+    With `repeats`, each payment is sent again after it has got its result, either at once or after all
+    faults.
 
-    Half of the keys are UUIDs. With `reencodes`, the other caller's duplicate of a payment with a UUID is
-    also serialized differently, so that only an exactly-once route recognizes it. With `corrects`, a payment
-    whose decline was replayed is followed by a valid payment with the same idempotency key.
+    With `two_callers`, the payments come from Ann and Bob. Every fourth payment is Bob's, and uses the same
+    idempotency key as one of Ann's. Each caller also sends a duplicate of the other's successful payments.
+    The function `request` must then use the payment's `caller` and `idempotency_key`.
+
+    Half of the keys are UUIDs. `reencodes` affects only the payments with such a key: the other caller's
+    duplicate then has the same JSON in different bytes. Only an exactly-once route recognizes that request as
+    a duplicate.
+
+    With `corrects`, a client whose decline was replayed then sends a "correction": a valid payment with the
+    same idempotency key.
     """
 
     def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,

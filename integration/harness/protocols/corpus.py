@@ -3,9 +3,10 @@
 test_hardening_requests.py checks outrider's response to each. test_peers.py compares the outcomes
 with haproxy's and nginx's.
 
-`row` groups related cases, and is the prefix of their test IDs ("line" is the request line, "size"
-the limits). `head_passes` means that the request line and headers are valid, and may be forwarded
-before the error is found. The upstream must then never receive a complete request.
+`row` names a group of related cases, and is the prefix of their test IDs. For example, the group "line" tests
+the request line, and the group "size" tests the size limits. `head_passes` means that the request line and
+headers are valid, and may be forwarded before the error is found. The upstream must then never receive a
+complete request.
 """
 import dataclasses
 

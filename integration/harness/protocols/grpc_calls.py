@@ -9,7 +9,8 @@ STORE = '[store.keys]\nkind = "memory"\n'
 
 
 class Hangs:
-    """A script that sends `first`, and responds when `go` is set. It sets `ended` after the call."""
+    """A server script that sends the messages `first`, and then waits for the event `go` before it sends its
+    last message. It sets the event `ended` when the call has ended."""
 
     def __init__(self, *first):
         self.first, self.go, self.ended = first, threading.Event(), threading.Event()

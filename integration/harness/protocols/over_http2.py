@@ -1,8 +1,10 @@
-"""Runs the HTTP/1.1 tests over HTTP/2. With OUTRIDER_CLIENT=http2, a RawClient to a listener uses this.
+"""Runs the HTTP/1.1 tests over HTTP/2. With OUTRIDER_CLIENT=http2, every RawClient that connects to a
+sidecar's listener uses this module.
 
-The test writes and reads HTTP/1.1, and the wire carries one HTTP/2 stream for each request. A reset within a
-response reads as a closed connection, and a GOAWAY as `Connection: close`. The client's windows never close,
-so a client that does not read fills the socket.
+The test writes and reads HTTP/1.1, and the wire carries one HTTP/2 stream for each request. The test sees a
+stream reset during a response as a closed connection, and sees a GOAWAY as `Connection: close`. The client's
+flow-control windows are as large as possible. So if a test stops reading, the socket's buffer fills up, as it
+would with HTTP/1.1.
 """
 import collections
 import http.client
@@ -191,7 +193,8 @@ class Http2Socket:
                           % (status, http.client.responses.get(status, "").encode(), lines_of(fields)))
 
     def _front(self):
-        """Returns the first exchange if it has bytes or a close to deliver."""
+        """Returns the oldest unread exchange if recv() has something to report for it: response bytes, or the
+        end of the connection. Otherwise returns None."""
         with self.reading:
             while self.unread and self.unread[0].over and not self.unread[0].text and not self.unread[0].last:
                 self.unread.popleft()

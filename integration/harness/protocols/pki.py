@@ -32,7 +32,7 @@ def general_name(name):
 class Certificate:
     """Keeps a certificate, its key and its CA in a directory. Without an issuer, the certificate is a root.
 
-    `begins` and `lasts` are seconds from now.
+    The certificate is valid from `begins` until `lasts`. Both are in seconds from now.
     """
 
     def __init__(self, *names, issuer=None, signs=False, begins=-60, lasts=86400, usage=None):

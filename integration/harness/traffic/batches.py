@@ -26,8 +26,8 @@ def says(status, body=b"no", fields=()):
 
 @contextlib.contextmanager
 def behind(sidecar, app, requests, first, queued=True):
-    """Sends the request `first`, whose upstream call the script of `app` must block, and then sends
-    `requests`. Yields the client of `first`, and a list of the other clients."""
+    """Sends the request `first`, and then queues `requests` behind it. The script of `app` must block the
+    upstream call for `first`. Yields the client of `first`, and a list of the other clients."""
     before = len(app.requests)
     with contextlib.ExitStack() as stack:
         leader = stack.enter_context(RawClient(sidecar.port))

@@ -71,7 +71,7 @@ def cpu_ms_by_thread(server):
 
 
 def probe(server, port, path, timeout=DEADLINE):
-    """Sends a request on a new connection. Returns its wait, and whether it succeeded.
+    """Sends a request on a new connection. Returns how long the request waited, and whether it succeeded.
 
     The wait is measured in milliseconds of CPU time used by the server's busiest thread. Unlike elapsed time,
     that measure hardly depends on other work on the machine.

@@ -208,7 +208,8 @@ class Clients:
         self._hold(count // 100, [b"".join(heads)], seconds)
 
     def stalled_writers(self, count, seconds):
-        """Writes one row over HTTP/1.1, and then 60 KB that stall the database. There are eight tables."""
+        """Writes one row to each of eight tables over HTTP/1.1. Then sends `count` writes of 60 KB each,
+        which stall the database."""
         def write(rows):
             return lambda number: request_bytes(f"/rows?table={number % 8}", method="POST", body=rows)
 
@@ -235,7 +236,7 @@ def draw_event(rng, port, host=LOOPBACK):
 
 
 def fill_store(sidecar, tls=False, limit=LIMIT_MIB):
-    """Stores pages that would take somewhat more than half of the limit."""
+    """Fills the key store with responses whose total size is somewhat more than half of the memory limit."""
     with pki.TlsClient(sidecar.port) if tls else sidecar.client() as client:
         for key in range(limit * 8 // 3):
             request = request_bytes("/page", fields=[("Idempotency-Key", key)], method="POST", body=b"")

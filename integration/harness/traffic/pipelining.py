@@ -12,9 +12,14 @@ from harness.sidecar import ask, cluster, request_bytes, route
 
 
 class PipeliningUpstream:
-    """Responds to GET /x with the body /x, in order, `latency` seconds after each request arrived.
-    `hook(connection, target)` may return bytes to send instead, "reset", or an event to wait for. With
-    `in_turn`, the latency begins after the previous response, as in Go."""
+    """Responds to GET /x with the body /x. Responses are sent in the order of the requests.
+
+    Each response is sent `latency` seconds after its request arrived. With `in_turn`, the delay starts only
+    after the previous response, like in a Go server, which handles a connection's requests one at a time.
+
+    `hook(connection, target)` is called before each response. It may return bytes to send instead of the
+    response, "reset" to reset the connection, or an event to wait for.
+    """
 
     def __init__(self, hook=None, tls=None, latency=0.005, in_turn=False):
         self.in_turn = in_turn
@@ -102,8 +107,8 @@ class PipeliningUpstream:
 
 
 async def serve_each_read(reader, writer, respond):
-    """Gives `respond` the request headers that have arrived together, and writes the responses that it
-    returns."""
+    """For each read from the socket, calls `respond` with the headers of all requests in that read. Sends the
+    responses that `respond` returns."""
     with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.CancelledError):
         while data := await reader.read(65536):
             writer.write(b"".join(respond(data.split(b"\r\n\r\n")[:-1])))
@@ -115,7 +120,7 @@ def response_to(head, fields=b""):
 
 
 class DiscardingUpstream(PipeliningUpstream):
-    """Serves only the first of the requests that arrive together, as Thin does."""
+    """Serves only the first of the requests that arrive together, like the Ruby server Thin."""
 
     discards = True
 

@@ -150,14 +150,16 @@ class Subject:
 
 
 def wait_until_idle(sidecar):
-    """Waits until every exchange has ended, and asserts that no gauge has drifted."""
+    """Waits until every exchange has ended, and asserts that the request and connection gauges are back at
+    zero."""
     names = ("outrider_upstream_in_flight", "outrider_upstream_pending",
              "outrider_http_downstream_connections")
 
     def levels():
         metrics = scrape(sidecar)
         found = {name: metrics.sum(name) for name in names if metrics.sum(name) != 0}
-        # A scrape is not atomic, and may fall between a failed attempt and its resend.
+        # A scrape is not atomic, so it can miss a request that is between a failed attempt and its resend.
+        # Check /clusters as well.
         for one in sidecar.json("/clusters")["clusters"]:
             if one["pending"] != 0 or any(endpoint["in_flight"] != 0 for endpoint in one["endpoints"]):
                 found[one["name"]] = one
@@ -168,8 +170,8 @@ def wait_until_idle(sidecar):
     def over():
         nonlocal left
         if not (left := levels()):
-            # A request whose client has gone is not counted by any gauge during the 10 ms before its resend.
-            # Wait for that long, and check again.
+            # A request may wait 10 ms before it is resent. If its client has disconnected, no gauge counts
+            # the request during that time. So wait a little longer than that, and check again.
             clock.sleep(0.015)
             left = levels()
         return not left

@@ -129,7 +129,8 @@ class ReplicatedShop(contextlib.ExitStack):
         self._begin(self.surrounding.send, order)
 
     def expose(self, order):
-        """Sends an order in a way that exposes it to the surrounding condition under test."""
+        """Sends an order so that it is affected by `surrounding`, the condition under test. For example, the
+        order's first response may get lost."""
         self._begin(self.surrounding.expose, order)
 
     def _begin(self, send, order):

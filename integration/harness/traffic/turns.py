@@ -1,4 +1,4 @@
-"""Controls what a process finds in one iteration of its event loops."""
+"""Makes a process receive several inputs in the same iteration of its event loops."""
 import contextlib
 import os
 import signal
@@ -6,8 +6,8 @@ import signal
 
 @contextlib.contextmanager
 def in_one_turn(process):
-    """Freezes the process during the block. It then finds all input of the block at once, in the order in
-    which it was sent."""
+    """Freezes the process during the block. When the process resumes, it reads everything that was sent
+    during the block at once, in the order in which it was sent."""
     process.signal(signal.SIGSTOP)
     os.waitid(os.P_PID, process.child.pid, os.WSTOPPED | os.WNOWAIT)
     try:
