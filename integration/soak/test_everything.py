@@ -1,9 +1,10 @@
 """Tests all features at once. A calling sidecar sends requests to three replicas with a guarded route, while
 operator actions alternate with failures.
 
-The caller finds the members through the registry or gossip, and connects to them over mutual TLS with either
-protocol. Keys live in Redis. Meanwhile `outrider pause` restarts the members' services. OUTRIDER_SEED repeats
-the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
+The caller finds the members through the registry or gossip, and connects to them over mutual TLS with
+HTTP/1.1 or HTTP/2. Idempotency keys are stored in Redis. Meanwhile, `outrider pause` restarts the members'
+services. OUTRIDER_SEED repeats the random choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes the run
+longer (`scripts/soak everything`).
 """
 import collections
 import concurrent.futures
@@ -46,8 +47,9 @@ GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "memory_bud
           "memory_budget_sockets")
 BUFFERS = ["0B", "0B", "32KiB", "1MiB"]
 USUAL, UNUSUAL = ["keyed", "keyed", "plain", "safe"], ["early/200", "early/413", "events/safe"]
-# If an HTTP/2 upstream connection's last request was canceled, the connection stays assigned to its client,
-# and so still counts toward the memory budget.
+# Values for idle_timeout. They are short because the test ends by waiting for an empty memory budget. If the
+# last request on an HTTP/2 upstream connection was canceled, the idle connection stays assigned to that
+# request's client, and still counts toward the budget.
 IDLE = ["20ms", "3s"]
 EVENTS = 20  # events in a complete stream
 Execution = collections.namedtuple("Execution", "name member token caller")
@@ -55,8 +57,8 @@ Success = collections.namedtuple("Success", "name began ended")
 
 
 class Node(TlsSidecar):
-    """A sidecar. `fixed` holds the sections that no config version changes, and `routes()` generates the
-    others at random."""
+    """A sidecar. `fixed` holds the config sections that rollouts do not change. `routes()` generates random
+    routes and clusters."""
 
     def __init__(self, world, member, service, own, **options):
         super().__init__("", own=own, workers=2, drain={"timeout": "2s"}, **options)
@@ -87,8 +89,8 @@ class Node(TlsSidecar):
 
 
 class Caller(Node):
-    """The calling sidecar. Its listener `side` randomly has HTTP/2 on or off, so gRPC clients use the other
-    listener."""
+    """The calling sidecar. It has a second listener, `side`, on which HTTP/2 is randomly on or off. gRPC
+    clients need HTTP/2, so they use the first listener."""
 
     def __init__(self, world):
         super().__init__(world, "web-0", "web", WEB, tls="off")
@@ -111,7 +113,8 @@ class Caller(Node):
 
 
 class Member(Node):
-    """Has a service for HTTP/1.1 and two for HTTP/2. All respond with the request's name."""
+    """A group member with one HTTP/1.1 service and two HTTP/2 services. Each service responds with the
+    request's path, which is unique and serves as the request's name."""
 
     def __init__(self, world, member):
         self.ports = {name: free_port() for name in ("HTTP1", "HTTP2", "EARLY")}
@@ -197,7 +200,8 @@ class World(contextlib.ExitStack):
     def build(self, rng):
         self.rng, self.executed, self.succeeded, self.commands = rng, [], [], []
         self.stopping, self.outcomes = threading.Event(), []
-        # It accepts and closes, like a port forwarder whose service is gone.
+        # This server accepts each connection and closes it at once, like a port forwarder whose service is
+        # gone.
         self.forwarder = self.enter_context(
             socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler))
         threading.Thread(target=self.forwarder.serve_forever, args=[0.05], daemon=True).start()
@@ -369,8 +373,9 @@ class World(contextlib.ExitStack):
         assert {one.caller for one in self.executed} == {WEB.name}
         assert (len({(one.token, one.member) for one in self.executed})
                 == len({one.token for one in self.executed})), "two had one token"
-        # A paused leader may still deliver a write. But a successful write never has a lower token than one
-        # that ended before it began.
+        # A frozen leader may still deliver a write late, so fencing tokens can arrive out of order. But if
+        # write A succeeded before write B began, and B succeeded too, B's token must be at least as high as
+        # A's.
         tokens, highest = {one.name: one.token for one in writes}, 0
         for _, ends, name in sorted((at, ends, one.name) for one in self.succeeded if b"safe" not in one.name
                                     for ends, at in enumerate((one.began, one.ended))):

@@ -32,8 +32,8 @@ SCENARIOS = [("resilient", "inbound", "GET", "shop", "/accounts/1"),
 RATE = 85
 THREADS = 12
 PAUSE = None
-# Each phase is (duration in seconds, handler delay in milliseconds). A delay of 100 ms uses 70% of the
-# capacity.
+# Each phase is (duration in seconds, handler delay in milliseconds). With a delay of 100 ms, RATE requests
+# per second use 70% of the service's capacity.
 PHASES = [(4, 20), (5, 100), (1, PAUSE), (6, 100), (3, 200), (8, 100), (3, 100)]
 CLIENT_TIMEOUT = 10
 APPLICATION = """
@@ -66,7 +66,8 @@ class Gunicorn(Process):
         return accepts(self.port)
 
     def begin_phase(self, wait):
-        """Sets the handler's delay. It is passed as a file's size, because a size changes atomically."""
+        """Sets the handler's delay, or freezes the server if `wait` is PAUSE. The handler reads the delay
+        from the size of a file, because a file's size changes atomically."""
         os.killpg(self.child.pid, signal.SIGSTOP if wait is PAUSE else signal.SIGCONT)
         if wait is not PAUSE:
             os.truncate(self.directory / "wait", wait)
@@ -78,7 +79,8 @@ def tables_of(name):
 
 
 def start(stack, name, listener, without):
-    """Returns a sidecar with the example's routes of that listener, and the servers behind it."""
+    """Starts a sidecar with the example's routes for `listener`, omitting the options in `without`. Returns
+    the sidecar and its upstream servers."""
     instances = 3 if name == "resilient" or listener == "outbound" else 1
     servers = [stack.enter_context(Gunicorn(THREADS // instances)) for _ in range(instances)]
     text = ""

@@ -1,4 +1,5 @@
-"""Leases, probes and control-plane writes survive 200 connections without credentials that flood a port."""
+"""Floods a port from 200 connections that have no credentials. The leader must keep its lease, and probes and
+control-plane writes must still succeed."""
 import contextlib
 
 import pytest

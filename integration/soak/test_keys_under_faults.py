@@ -159,8 +159,8 @@ class World(contextlib.ExitStack):
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
         has_key = mode in ("reject", "exactly-once")
         fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * has_key
-        # Another write by the same user would release the key. So with the `log` store, each user has only
-        # one operation.
+        # Content-based deduplication forgets a user's request as soon as that user sends a different write.
+        # The test checks deduplication only with the `log` store, so there each operation gets its own user.
         if (store, mode) == ("log", "content"):
             fields.append(("Cookie", f"local={caller}{key}"))
         else:
@@ -307,8 +307,9 @@ class World(contextlib.ExitStack):
                 # A webhook delivery is executed again only if its success was not stored, and only after its
                 # attempt_end. Content-based deduplication releases its key immediately after a failure.
                 assert one.mode == "content" or (one.mode == "webhook" and later - earlier > GRACE / 2), one
-                # If the store fails, a request without a key is forwarded unprotected. In this test, only the
-                # `log` store never fails.
+                # No request may be executed after its response was replayed. The exception is content-based
+                # deduplication, which forwards requests unprotected while its store is failing. In this test,
+                # every store except `log` fails.
                 may_pass = one.mode == "content" and one.store != "log"
                 assert may_pass or later < self.replayed.get(one.key, float("inf")), one
 

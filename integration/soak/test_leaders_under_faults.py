@@ -36,9 +36,12 @@ SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0)) / 6  # split a
 LEASE = 2
 GONE = (ConnectionError, Truncated)
 
-# All replicas share the file `log`. Each line has 40 bytes, with a token and a name. While the file
-# `cut-PORT` exists, that replica sees only as many bytes of `log` as the file says. If the replica writes in
-# that state, it destroys the later lines.
+# All replicas append their writes to the shared file `log`. Each line has 40 bytes, and holds a fencing token
+# and the write's name.
+#
+# The file `cut-PORT` makes the replica on that port lag. It contains a number N, and the replica then sees
+# only the first N bytes of `log`. If the replica writes in that state, it destroys the lines after those
+# bytes.
 PROGRAM = """
 import fcntl, http.server, os, pathlib, signal, sys, time
 port, shared = sys.argv[1], pathlib.Path(sys.argv[2])
@@ -94,7 +97,8 @@ Server(("127.0.0.1", int(port)), App).serve_forever()
 
 
 class Application(Restartable):
-    """The service of a hot group, which takes the place of a cold group's wrapper."""
+    """The service of a hot group. It is stored in `member.wrapper`, so that the faults that hit a cold
+    group's wrapper hit this process instead."""
     name = "application"
 
     def __init__(self, arguments):
@@ -116,7 +120,8 @@ class World(ColdGroup):
                          kubernetes=kubernetes)
         self.rng, self.is_cold, self.stopping = rng, is_cold, threading.Event()
         self.outcomes, self.acknowledged, self.refused = [], set(), set()
-        # (token, end of the grant) and (token, when it was seen leading)
+        # `grants` holds pairs of (token, time when the grant ends). `sightings` holds pairs of (token, time
+        # when a leader was seen with that token).
         self.grants, self.sightings = [], []
         (self.shared / "log").write_text(f"{1:20} {'first':18}\n")
         for number, member in enumerate(self.members):
@@ -284,8 +289,8 @@ class World(ColdGroup):
         return signaled
 
     def kill_program(self, member):
-        """Kills the program, and waits until the wrapper has noticed. If the wrapper got SIGTERM before that,
-        it would exit with 137."""
+        """Kills the program, and waits until the wrapper has noticed. Otherwise, the next fault could send
+        SIGTERM to the wrapper first, and the wrapper would exit with status 137."""
         def logged(text):
             return member.wrapper.log(None).count(f"outrider exec: {text}", member.wrapper.log_before)
 
@@ -297,8 +302,8 @@ class World(ColdGroup):
         self.signal_program(member, signal.SIGSTOP, signal.SIGCONT)
 
     def cut_replica(self, _):
-        """Makes one replica lag for a while. The other faults must be over first, because only planned leader
-        changes preserve the writes that a replica is missing."""
+        """Makes one replica lag for a while. First waits until the group has recovered from earlier faults.
+        An unplanned leader change could elect the lagging replica, and lose the writes that it is missing."""
         self.serves()
         cut = self.shared / f"cut-{self.rng.choice(self.members).application_port}"
         with self.locked_log():
@@ -309,8 +314,8 @@ class World(ColdGroup):
         self.serves()
 
     def return_with_old_data(self, _):
-        """Gives one replica old data for a while. It sees only the first line, and no other replica gets its
-        writes."""
+        """Gives one replica old data for a while. That replica sees only the first line of `log`, and the
+        other replicas do not get its writes."""
         self.serves()
         old = self.shared / f"old-{self.victim().application_port}"
         old.touch()
@@ -337,8 +342,8 @@ class World(ColdGroup):
             name = f"{self.rng.getrandbits(64):016x}"
             with RawClient(member.port, DEADLINE) as client:
                 response = client.request(request_bytes(f"/{name}/0", method="POST", body=name.encode()))
-            # If a fault hit a program while it was starting, its member stays unready until it is the leader
-            # again.
+            # If a fault hit a program while it was starting, the program's member stays unready until that
+            # member becomes the leader again.
             ready = member.admin("/ready")
             return response.status == 201 and (ready.status == 200 or b"failed to start" in ready.body)
 

@@ -34,8 +34,8 @@ def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
                 overload.Clients(sidecar.port, http2=True).customers() as http2_payments:
             for store_has_pages in False, True:
                 if store_has_pages:
-                    # The requests of disconnected clients stay for another second, and would leave no memory
-                    # for the pages that fill the store.
+                    # fill_store() needs free memory for the responses that it stores. The requests of
+                    # disconnected clients keep their memory for another second, so wait for them to end.
                     wait_until(lambda: scrape(sidecar).value("outrider_memory_budget_used_bytes") < 8 * MIB,
                                what="the end of the last events")
                     overload.fill_store(sidecar)

@@ -41,8 +41,9 @@ def sidecar():
     if hard < wanted:
         pytest.skip(f"{wanted} open files are needed, {hard} are allowed")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
-    # The services are sidecars too, because those are fast, have long timeouts here, and run outside this
-    # process. The probe has its own service.
+    # The services `fast` and `big` are sidecars too, because a sidecar is fast and runs outside this process.
+    # They get long timeouts, so that only the sidecar under test disconnects slow clients. Only the probe
+    # uses `fast`.
     patient = {"min_body_rate": "0", "min_read_rate": "0", "header_timeout": "2m", "idle_timeout": "2m",
                "body_idle_timeout": "2m"}
 
@@ -107,8 +108,8 @@ def open_connections(sidecar):
 
 
 class Attackers:
-    """CONNECTIONS sockets driven by one thread: each sends `drip()` once a second and reads at the given
-    rate."""
+    """Drives CONNECTIONS sockets from one thread. Each socket sends `first`, and then sends `drip` once a
+    second. It reads responses only if `reads` is true."""
 
     def __init__(self, sidecar, first, drip=None, receive_buffer=None, reads=True):
         self.sockets = {}
@@ -178,8 +179,9 @@ class Attackers:
 
 
 def attack(sidecar, report, title, left=2, **options):
-    """Attacks with the test's own sockets, so that the result depends on both the clients' view and the
-    sidecar's own count. `left` is how many connections may remain, including the probe's."""
+    """Runs an attack from the test's own sockets, and waits until the sidecar has at most `left` connections.
+    That number includes the probe's connections. Returns the Attackers, so that the caller can also check
+    what the clients received."""
     with Probe(sidecar) as probe:
         attackers = Attackers(sidecar, **options)
         try:

@@ -25,9 +25,9 @@ constexpr std::uint64_t kBodyMax = 64 * 1024;
 // Space reserved for a reply's header names and constant headers, in bytes.
 constexpr std::size_t kFixedAdminFieldBytes = 256;
 
-// A port starts closing slow readers when their unread responses exceed kUnreadBytesMax, and there are at
-// least kSlowReadersMin of them. The second condition lets a few scrapers read at the same time, however
-// large the metrics page is.
+// A port starts closing the connections of slow readers when two conditions hold: their unread responses
+// exceed kUnreadBytesMax in total, and there are at least kSlowReadersMin slow readers. The second condition
+// lets a few scrapers read at the same time, however large the metrics page is.
 constexpr std::size_t kUnreadBytesMax = 16 << 20;
 constexpr std::size_t kSlowReadersMin = 4;
 
@@ -45,9 +45,9 @@ class Admin::Port final : public http2::Server {
           pages_(pages) {}
     ~Port() override { kill(); }
 
-    // If unread responses take too much memory, closes the oldest connection that has one. Returns false if
-    // no room could be made, in which case `client` must not get a page of metrics. Never closes `client`
-    // itself.
+    // If unread responses take too much memory, closes the oldest connection that has an unread response.
+    // Never closes `client` itself. Returns false if no room could be made; the caller must then not send the
+    // metrics page to `client`.
     bool make_room_for_metrics(const uv::TcpStream& client);
 
   private:

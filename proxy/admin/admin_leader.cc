@@ -55,7 +55,8 @@ Result<leadership::TransferCommand> transfer_command(const AdminRequest& request
     if (const auto name = config::parse_node_name(to); !to.empty() && !name)
         return name.error().with_context("?to");
     const bool force = query_flag(request.query, "force");
-    // Without a named successor, the former leader would win again, because it has the highest position.
+    // A forced transfer must name a successor. Otherwise, the current leader would be elected again, because
+    // its service has the highest position (it has applied the most writes).
     if (force && to.empty()) return Error{"a forced transfer must name the successor, with --to or ?to="};
     return leadership::TransferCommand{.to = to, .force = force, .waits = query_flag(request.query, "wait")};
 }

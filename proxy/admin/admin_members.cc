@@ -75,7 +75,8 @@ Json clusters_avoiding(const Snapshot& snapshot, const std::string& endpoint) {
     return out;
 }
 
-// Tells all members to avoid the request's endpoint for `avoid_for`, or to allow it again if that is nullopt.
+// Tells all members to avoid the endpoint in the request's query for the duration `avoid_for`. If `avoid_for`
+// is nullopt, tells them to use the endpoint again.
 AdminReply set_mark(Gossip* gossip, const Snapshot& snapshot, const AdminRequest& request,
                     std::optional<Duration> avoid_for) {
     if (gossip == nullptr) return admin_problem(409, "this sidecar has no [gossip] section");

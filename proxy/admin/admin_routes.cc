@@ -16,9 +16,9 @@ enum RouteOption : unsigned {
     kHtml = 1,    // browsers get tables
     kStatus = 2,  // also on status_listen
 
-    // Rejects unknown query parameters on this GET, as on every POST, because ignoring a typo would be
-    // dangerous. With a mistyped ?for, a job would take the 200 as a guarantee that leadership will last.
-    // With a mistyped ?state, a script would list all keys, and might resolve them all.
+    // Makes a GET reject unknown query parameters, as every POST does. Use it where ignoring a typo would be
+    // dangerous. For example, a job that mistypes ?for would get a 200, and wrongly assume that leadership is
+    // reserved. A script that mistypes ?state would list all keys, and might resolve them all.
     kStrict = 4,
 };
 }  // namespace

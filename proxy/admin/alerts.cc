@@ -198,9 +198,9 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
              .what = "Route " + name + ": every request so far was forwarded without protection",
              .action = "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
     }
-    // With `require`, Outrider rejects a webhook delivery without a usable key before the service can verify
-    // its signature. Such a delivery could be from anyone, so alert only after several, and only if no
-    // delivery has had a usable key.
+    // If the route sets `require`, Outrider rejects a webhook delivery that has no usable key. The service
+    // never gets to verify that delivery's signature, so anyone could have sent it. Therefore alert only
+    // after several rejections, and only if no delivery has had a usable key.
     if (route.settings->idempotency->webhook() &&
         total(kMissing) + total(kMalformed) >= kUnusableRequestsMin &&
         total(kFirst) + total(kReplayed) == 0) {
@@ -278,8 +278,8 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                                version + " overrides them",
                        .action = std::string(rollout::kOverriddenAdvice)});
     }
-    // A canary skips this alert. Otherwise, a config version that adds a protection would raise a new alert
-    // on the canaries, and that alert would fail the canary phase.
+    // A canary skips this alert. A new config version that adds a protection differs from the local config
+    // file, so it would raise the alert on the canaries. A new alert would then fail the canary phase.
     if (const std::string how = rollout::describe(rollouts.participant().local_config());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back({.id = {"local_config_protections_differ"},

@@ -8,7 +8,8 @@ namespace outrider::proxy {
 
 namespace {
 constexpr Duration kControlProbeTimeout = std::chrono::seconds(1);
-// An open admin UI polls every second. It gets the previous findings while the next probes run.
+// An open admin UI polls every second. While new probes run, the UI gets the previous findings, unless they
+// are older than kFindingsFreshFor.
 constexpr Duration kControlProbeInterval = std::chrono::seconds(1);
 constexpr Duration kFindingsFreshFor = std::chrono::seconds(3);
 // The findings are kept this long, so that the alert's `since` does not reset for a client that polls only a
@@ -37,8 +38,9 @@ void ControlPlaneProbe::refresh(std::function<void()> then) {
 void ControlPlaneProbe::on_status(std::size_t endpoint,
                                   const client::Reply<client::v3::StatusResponse>& reply) {
     const std::string& address = client_.options().endpoints[endpoint];
-    // Tell the sidecar's own client this node's cluster ID. If the node belongs to another control plane,
-    // that client would otherwise notice only at its next failover.
+    // Pass the node's cluster ID to the client that the sidecar uses for its regular control-plane calls.
+    // Otherwise, that client would not notice a node of another control plane until it failed over to that
+    // node.
     if (reply.ok()) sidecar_client_.accept_cluster(endpoint, reply.body.header().cluster_id());
 
     // Only kUnavailable means that the node is down. A node that rejects the call has still responded.

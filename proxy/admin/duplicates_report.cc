@@ -33,9 +33,10 @@ namespace {
 
 constexpr std::size_t kDuplicatePathsMax = 10;
 
-// Summarizes a path's duplicates in one sentence. If the two requests did not both succeed, the sentence says
-// that both "reached the service", not that one failed. The first may have succeeded unseen: a browser
-// abandons the first request of a double click, so Outrider never sees its response.
+// Summarizes a path's duplicates in one sentence. If Outrider never saw both an original and its duplicate
+// succeed, the sentence says only that both "reached the service". It does not claim that either one failed,
+// because the original may have succeeded unseen. For example, a browser abandons the first request of a
+// double click, so Outrider never sees that request's response.
 std::string duplicates_sentence(const PathDuplicates& row) {
     if (row.under_new_key == row.all_duplicates())
         return fmt::format("{} {}: {} of {} requests had the same content under a new key", row.method,
@@ -116,9 +117,10 @@ std::string unused_name(std::string name, const std::vector<Named>& taken) {
     return name;
 }
 
-// Turns a folded path, such as /orders/{id}/pay (folded_path.h), into a match.path. Returns an empty string
-// if `match` would not match the result. Where folding has replaced a segment of the route's own path,
-// restores that segment, because folding mistakes a word such as "v10" for an ID.
+// Converts a folded path into a value for match.path. In a folded path, such as /orders/{id}/pay, a
+// placeholder replaces each segment that looks like an ID (folded_path.h). Folding can mistake a word such as
+// "v10" for an ID, so each placeholder is replaced with the segment that `match` has at that position, if
+// any. Returns an empty string if `match` would not match the resulting path.
 std::string whole_path(const config::MatchSettings& match, std::string_view folded) {
     if (std::ssize(folded) > kFoldedBytesMax) return {};
     std::string_view own = match.path.empty() ? match.path_prefix : match.path;
@@ -237,7 +239,8 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathD
            "key in another header, name that header in idempotency.header (`outrider run --key-header`).";
 }
 
-// Returns what write_route() would not write by itself: an empty namespace, and a comment on the cookies.
+// Returns the snippet's lines that write_route() does not generate: an explicitly empty namespace, and a
+// comment that lists the duplicates' cookies.
 config::LinesByKey extra_lines_for(const config::Settings& settings, const config::RouteSettings& route,
                                    const PathDuplicates& row) {
     const config::IdempotencySettings& keys = *route.idempotency;
@@ -259,7 +262,8 @@ config::LinesByKey extra_lines_for(const config::Settings& settings, const confi
     return lines;
 }
 
-// Adds idempotency to `route`, which is a copy of `present` with a narrower match, and writes it as TOML.
+// Enables idempotency on `route`, and returns that route as a TOML snippet. `route` is a copy of the existing
+// route `present`, with a narrower match.
 Remedy lines_for(const config::Settings& settings, const config::RouteSettings& present,
                  config::RouteSettings route, const PathDuplicates& row) {
     const std::string store = choose_store(route, settings);

@@ -203,8 +203,8 @@ void Overview::sample_routes(Instant now) {
     minute_.sample(TrafficHour::number(now), {all});
 
     std::erase_if(hours_, [&](const auto& hour) { return !charted.contains(hour.first); });
-    // Workers start serving before the first sample, so the first charts count from zero to include those
-    // requests.
+    // A new chart normally starts counting from the current totals. The charts of the first sample start from
+    // zero instead, so that they include the requests that workers served before that sample.
     const bool first = hours_.empty();
     for (const auto& [name, totals] : charted) {
         const auto [hour, added] = hours_.try_emplace(name, now, first ? OutcomeCounts{} : totals);
@@ -257,8 +257,8 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
     // A request can arrive before the timer has taken the first sample.
     if (hours_.empty()) sample_routes(server_.loop().now());
     const auto respond = [this, points, done] {
-        // Each worker responds to the next two calls in order, so traffic_ is updated before the JSON is
-        // built.
+        // Each worker handles the two calls below in order. The first callback therefore updates traffic_
+        // before the second one builds the JSON.
         server_.collect_traffic([this](TrafficReport traffic) { traffic_ = std::move(traffic); });
         server_.collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
@@ -299,7 +299,8 @@ Json Overview::hour_json(Points points) const {
     const std::int64_t after = points.after;
     const TrafficHour& all = hours_.at("");
     const std::int64_t last = all.last();
-    // Points are numbered from the machine's boot, so in its first hour the oldest number is negative.
+    // Chart points are numbered from the time when the machine booted. During the first hour after boot,
+    // `oldest` is therefore negative.
     const std::int64_t oldest = last - TrafficHour::kPoints + 1;
     const std::int64_t from = after > 0 ? std::max(std::min(after, last) + 1, oldest) : oldest;
     const Duration age = server_.loop().now().time_since_epoch() - last * TrafficHour::kStep;

@@ -18,8 +18,9 @@ constexpr std::uint64_t kRetriedPercent = 5;
 constexpr std::uint64_t kRefusalsMin = 3;
 // A small number of retries and client disconnects is normal.
 constexpr std::uint64_t kSymptomsMin = 10;
-// The alert about abandoned requests is severe from this share on. The threshold is high because clients such
-// as a search box abandon many requests normally, whereas a hung service makes them abandon nearly all.
+// The alert about abandoned requests is severe if clients abandon at least this percentage of requests. The
+// threshold is high because some clients, such as a search box, normally abandon many requests. When a
+// service hangs, its clients abandon nearly all requests.
 constexpr std::uint64_t kHungPercent = 90;
 // A wait of this length makes the alert about overdue requests severe, because even a long poll normally gets
 // its first response sooner.
@@ -108,8 +109,8 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
          .route = route.label});
 }
 
-// A single rejected or abandoned request is attributed to its client. If half of all requests end that way,
-// the service or its settings are the likely cause.
+// An occasional rejected or abandoned request is probably the client's fault, and raises no alert. If at
+// least half of all requests end that way, the likely cause is the service or its settings.
 void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::uint64_t requests) {
     const Causes causes = causes_of(route.counts.outcomes, [](const Ending& ending) {
         if (outcome_of(ending) != RequestOutcome::kRejection) return false;

@@ -39,7 +39,8 @@ std::string prefetch_name(const config::ClusterSettings& cluster) {
     return named ? name : std::string();
 }
 
-// Omits the default port, as browsers do, because some servers recognize their host name only without it.
+// Returns the Host header for an HTTPS endpoint. It omits port 443, as browsers do, because some servers do
+// not recognize their host name if that port is appended.
 std::string https_authority(const std::string& name, const uv::SocketAddress& address) {
     constexpr std::uint16_t kHttpsPort = 443;
     const std::uint16_t port = address.is_unix() ? kHttpsPort : address.port();
@@ -113,8 +114,8 @@ class Discovery::Cluster final : private Timer {
 
     void start() {
         for (const config::HostPort& endpoint : settings_.endpoints) {
-            // A service usually listens on only one of localhost's two addresses, so they are treated as a
-            // single endpoint.
+            // localhost has two addresses, 127.0.0.1 and ::1. A service usually listens on only one of them,
+            // so both together count as a single endpoint.
             if (auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port)) {
                 const std::string host = address->is_localhost ? address->ip() : endpoint.host;
                 literals_.push_back({.id = endpoint_id(host, endpoint.port),
@@ -242,7 +243,8 @@ class Discovery::Cluster final : private Timer {
                               });
     }
 
-    // Without this warning, a mistyped name would go unnoticed until the next restart.
+    // Warns if the cluster still uses the endpoints of the previous configuration. Requests keep working in
+    // that state, so a mistyped name would otherwise go unnoticed until the next restart.
     void on_timeout(Instant) override {
         if (owner_ == nullptr || !inherited_) return;
         log_warning(

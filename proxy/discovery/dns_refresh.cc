@@ -12,8 +12,8 @@ constexpr Duration kLookupIntervalMax = std::chrono::seconds(5);
 // survive a brief error in a DNS zone, so Outrider must not interrupt that traffic either.
 constexpr Duration kMissingNameGrace = std::chrono::seconds(30);
 // How long new connections are still opened after the DNS name disappears. This is shorter than
-// kMissingNameGrace, because the address may already belong to another server, and because new connections
-// would fail immediately without a sidecar.
+// kMissingNameGrace for two reasons. The address may already belong to another server. Also, a client without
+// a sidecar could not open any new connection once the name is gone.
 constexpr Duration kNewConnectionGrace = std::chrono::seconds(5);
 
 }  // namespace

@@ -20,8 +20,9 @@ void InstanceRoster::update(Instant now, const Instances& listed, const std::set
     for (const auto& [address, state] : endpoints_) {
         if (!listed.contains(address)) lost.push_back(address);
     }
-    // An endpoint is "lost" if it has vanished from the list. Only some lost endpoints may be removed
-    // (roster.h), so put the failing ones first, and keep those that still work.
+    // An endpoint is "lost" if it has vanished from the list. The loop below may remove only a limited number
+    // of lost endpoints (roster.h). Put the failing ones first, so that the ones that stay are those that
+    // still work.
     std::stable_partition(lost.begin(), lost.end(), [&](const auto& one) { return failing.contains(one); });
 
     // Removals from the last minute also count, so that several small losses cannot remove more than half of

@@ -23,9 +23,11 @@ constexpr Duration kNeighbourTimeout = 300ms;
 constexpr Duration kNeighbourDelay = 80ms;
 constexpr Duration kTextFetchTimeout = 700ms;
 constexpr Duration kVersionCallTimeout = 2s;
-// All members need a new config version at the same time, and at first none has its text. A member that asks
-// another in vain gives up with a probability of kFirstReaders / (other members), and reads the text from the
-// control plane. About this many members do so in each round. The rest ask a member again.
+// Limits how many members read the text of a new config version from the control plane. All members need that
+// text at the same time, and at first none of them has it. Each member asks another member for the text. If
+// it does not get the text, it turns to the control plane with a probability of kFirstReaders / (number of
+// other members), and otherwise asks a member again. So about kFirstReaders members read from the control
+// plane in each round.
 constexpr std::size_t kFirstReaders = 32;
 constexpr const char* kNoMemberResponds =
     "no member of gossip.join has responded, will keep trying; check the addresses and gossip.keys, and that "
@@ -261,8 +263,8 @@ void Gossip::carry_out() {
     for (const swim::Effects::Note& note : effects.notes)
         on_note(note);
     if (!effects.health_results.empty()) health_.on_prober_results(effects.health_results);
-    // If there are notes, make the timer fire right away. It publishes all changes of this loop iteration
-    // together.
+    // Notes report events such as a member's change of state. If there are any, make the timer fire right
+    // away. on_timeout() then publishes all changes of this loop iteration together.
     const Instant wake = effects.notes.empty() ? swim_->wake_at() : loop_.now();
     if (wake < deadline()) loop_.schedule(*this, std::max(Duration(0), wake - loop_.now()));
 }
@@ -323,9 +325,12 @@ void Gossip::on_note(const swim::Effects::Note& note) {
     note_endpoint(member);
 }
 
-// Queues a member's change for publish(). A cluster may keep using an endpoint that merely disappears from
-// the list, as a dead member's does. To rule that out, list the endpoint as not ready if the member was not
-// ready, or if a living member, possibly of another service, has taken its address.
+// Queues a member's change for publish().
+//
+// A dead member's endpoint normally just disappears from the published list, and a cluster may keep using
+// such an endpoint (discovery/roster.h). An endpoint that is listed as not ready is always removed. So list
+// the endpoint as not ready in the two cases where it must get no requests: the member was not ready, or a
+// living member, possibly of another service, has taken its address.
 void Gossip::note_endpoint(const swim::Member& member) {
     if (member.state == swim::State::kAlive) {
         for (const std::string& service : wanted_)

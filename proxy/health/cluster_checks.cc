@@ -25,8 +25,8 @@ void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) 
     settings_ = settings.health.value_or(tcp_check_settings());
     connect_timeout_ = settings.connect_timeout;
 
-    // If the cluster has moved to other machines, forget the result of probe_ports(), because no later probe
-    // would correct it.
+    // probe_ports() runs only for clusters on this machine. If the cluster has moved to other machines,
+    // forget the last result, because no later probe would correct it.
     if (!config::is_local(settings)) listens.reset();
 
     question_ = {.kind = settings_.kind,
@@ -77,7 +77,8 @@ EndpointSet HealthChecker::Cluster::attach(const EndpointSet& endpoints) {
         (*set)[i].health = health[i];
     members_ = set;
     update_checks();
-    // Fewer endpoints allow fewer ejections, so some ejections may end at once.
+    // The limit on ejections is a percentage of the endpoints. If endpoints were removed, some ejections may
+    // have to end now.
     end_ejections();
     return set;
 }
@@ -159,8 +160,9 @@ void HealthChecker::Cluster::probe_restart(const EndpointAddress& endpoint) {
         restart.port.start(endpoint.address, checker_.loop_.now() + connect_timeout_);
         return;
     }
-    // If the check goes to another port, passing it does not show that the endpoint's own port responds. The
-    // next call then probes that port.
+    // If the health check uses a different port than the endpoint, a passed check does not show that the
+    // endpoint's own port responds. In that case, the next call of this function probes the endpoint's own
+    // port.
     const bool decides = !checks_other_port(settings_, endpoint);
     restart.check =
         start_probe(checker_.loop_, settings_, endpoint, question_.protocol,

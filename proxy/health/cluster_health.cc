@@ -79,8 +79,8 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
-        // `reason` is empty if this check passed. The endpoint may still be unhealthy, because it needs
-        // healthy_after successful checks, so keep the reason for the last failure.
+        // `reason` is empty if this check passed. The endpoint may still be unhealthy then, because it must
+        // pass `healthy_after` checks to recover. In that case, keep the reason for the last failure.
         const bool failed = !healthy && !reason.empty();
         if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
             log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);

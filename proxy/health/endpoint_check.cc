@@ -12,8 +12,9 @@ namespace {
 // The "prober" is the sidecar that runs a shared health check for all replicas, and gossips the result. That
 // result is valid for this many check intervals.
 constexpr int kProberResultIntervals = 3;
-// Even while the prober reports an endpoint as unhealthy, each sidecar checks it itself after this many
-// intervals. Otherwise, a prober that cannot reach the endpoint would keep it unhealthy for all sidecars.
+// Even while the prober reports an endpoint as unhealthy, each sidecar runs its own check of that endpoint
+// after this many intervals. Otherwise, a prober that cannot reach the endpoint would keep the endpoint
+// unhealthy for all sidecars.
 constexpr int kRecheckIntervals = 10;
 // While a cold standby's program starts, it is checked at least this often, because all of the group's
 // requests are waiting for it.
@@ -52,8 +53,9 @@ void HealthChecker::Check::configure() {
     update_subject();
     detector_.configure(detector_limits(cluster_.settings()));
     next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
-    // Cancel the probes in flight, which still use the old timeout. If one of them timed out, the later
-    // probes would fail with it.
+    // If the timeout has changed, cancel the probes in flight, which still use the old timeout. When a probe
+    // times out, end_probes() fails all other probes in flight too, which would include those with the new
+    // timeout.
     if (timeout_ != cluster_.settings().timeout) probes_.clear();
     timeout_ = cluster_.settings().timeout;
     if (question_ != cluster_.question()) {
@@ -168,13 +170,14 @@ void HealthChecker::Check::send_probe() {
         return;
     }
 
-    // If the previous probe is still unanswered, gossip a failure now instead of after its timeout. The other
-    // sidecars confirm a failure with their own probes, which takes a full timeout, so this lets them start
-    // early.
+    // If the previous probe is still unanswered, gossip a failure now instead of waiting for that probe's
+    // timeout. The other sidecars confirm a reported failure with their own probes, which can take a full
+    // timeout. The early report lets them start those probes sooner.
     if (shared() && !probes_.empty()) checker_.sharing_.publish(subject_, /*healthy=*/false);
-    // With overlapping probes, a single timeout can make the endpoint unhealthy. It then counts as merely
-    // busy if it has responded to requests. Forget the responses from before this probe, so that an endpoint
-    // that has since frozen is not mistaken for a busy one.
+    // With overlapping probes, one timeout fails all probes in flight, which can make the endpoint unhealthy
+    // at once. An unhealthy endpoint that has responded to requests counts as merely busy, and may still get
+    // requests. So forget the responses from before this probe. Otherwise, an endpoint that has frozen since
+    // those responses would be mistaken for a busy one.
     if (may_overlap() && probes_.empty() && detector_.healthy()) health_->take_responded();
 
     probed_at_ = now;

@@ -41,7 +41,8 @@ int half_open(int fd, const uv::SocketAddress& address) {
     ::setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     if (::connect(fd, address.raw(), address.size()) == 0) return 0;
     // For a Unix address, `fd` is deliberately a datagram socket. Connecting it to a listening stream socket
-    // fails with EPROTOTYPE, which shows that the server listens without the server noticing.
+    // fails with EPROTOTYPE. That error shows that the server is listening, and the server never sees a
+    // connection.
     if (errno == EPROTOTYPE) return 0;
     if (errno != EINPROGRESS) return errno;
     if (!connect_has_ended(fd, kHandshakeMillisMax)) return ETIMEDOUT;
@@ -92,10 +93,13 @@ bool HalfCloseProbe::poll(Instant now) {
     char byte = 0;
     const ssize_t size = ::recv(fd_, &byte, 1, 0);
     if (size >= 0 || errno != EAGAIN) {
-        // The probe passes in three cases. First, the server sent a byte, such as an HTTP/2 preface. Second,
-        // it closed the connection in response to our FIN. Third, it reset the connection after our FIN twice
-        // in a row. One reset is not enough, because a listening socket that closes resets its queued
-        // connections; but it would then refuse the next connection instead of resetting it.
+        // The probe passes in three cases:
+        // - The server sent a byte, such as an HTTP/2 preface.
+        // - The server closed the connection in response to our FIN.
+        // - The server reset the connection after our FIN, in two probes in a row.
+        // One reset is not enough, because a server that is closing its listening socket also resets the
+        // queued connections. Such a server would refuse the second probe's connection instead of resetting
+        // it.
         const bool passed = size > 0 || (stage_ == Stage::kFinSent && (size == 0 || was_reset_));
         close();
         was_reset_ = stage_ == Stage::kFinSent;

@@ -62,7 +62,8 @@ class BodySearch {
   public:
     explicit BodySearch(std::string text) : text_(std::move(text)), found_(text_.empty()) {}
 
-    // A small body is read to the end, because servers log a client that disconnects early.
+    // Keeps reading after a match unless the body is large, because servers log a client that disconnects
+    // early.
     http::FetchStep read(std::string_view piece) {
         bytes_ += piece.size();
         found_ = found_ || tail_.append(piece).find(text_) != std::string::npos;
@@ -130,7 +131,8 @@ ProbeOutcome evaluate_tcp_probe(const http::FetchResult& result, Duration stay_o
     if (!result.failure) return {};
     if (result.failure->kind == http::FetchFailure::Kind::kConnection) {
         const http::ClientError error = result.failure->connection.error;
-        // An HTTP/2 server sends its preface before any request.
+        // A protocol error means that the server sent bytes without being asked. That passes, because an
+        // HTTP/2 server sends its preface before any request.
         if (error == http::ClientError::kProtocol) return {};
         if (error == http::ClientError::kReset && stay_open == Duration(0)) return {};
     }
@@ -207,9 +209,10 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             }
             target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
             request.connect_only = true;
-            // An endpoint that is down must also keep the connection open for a while, because a port
-            // forwarder accepts connections even if the service behind it is down. With TLS, the handshake
-            // already shows that the service is there.
+            // To recover, an endpoint that is down must not only accept the connection, but also keep it open
+            // for a while. The reason is that a port forwarder accepts connections even if the service behind
+            // it is down. With TLS this is unnecessary, because the handshake shows that the service is
+            // there.
             if ((endpoint.health->unhealthy() || endpoint.health->cold()) &&
                 endpoint.tls.mode == tls::Mode::kOff && !other_port)
                 request.stay_open = filters::kProbeTime;

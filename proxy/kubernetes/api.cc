@@ -16,14 +16,15 @@ namespace {
 
 constexpr const char* kAccountDirectory = "/var/run/secrets/kubernetes.io/serviceaccount";
 constexpr Duration kWatchConnectTimeout = std::chrono::seconds(5);
-// Each watch requests a random timeout of one to two periods, so that the sidecars do not all relist at the
-// same time.
+// Each watch requests a random timeout between kWatchPeriod and twice that. A sidecar lists the resources
+// again when its watch ends, and the sidecars should not all do so at the same time.
 constexpr std::chrono::seconds kWatchPeriod{180};
 // The server sends a bookmark once a minute, so a longer silence means a dead connection or a stuck server.
 constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 
-// While a call has no response, another attempt starts after each eighth of its timeout, up to six in total.
-// If one of three API servers is dead, only one call in 729 (3^6) sends every attempt to the dead server.
+// While a call has no response, it starts another attempt whenever an eighth of its timeout has passed, up to
+// six attempts in total. If one of three API servers is dead, only one call in 729 (3^6) sends every attempt
+// to the dead server.
 constexpr int kSilencesPerTimeout = 8;
 constexpr std::size_t kCallAttemptsMax = 6;
 constexpr Duration kCallSilenceMin = std::chrono::milliseconds(200);

@@ -31,9 +31,9 @@ bool slice_condition(const nlohmann::json& endpoint, const char* name, bool if_a
 EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
     Slice slice;
     slice.ipv6 = slice_text(json::at(object, "addressType")) == "IPv6";
-    // Record whether the Service has ports. An empty list does not settle that, because a slice omits the
-    // ports that its pods do not have. But only a headless Service can be without ports, so assume that any
-    // other Service has some if Kubernetes manages its slices.
+    // Record whether the Service has ports. The slice's port list can be empty even if it does, because a
+    // slice omits the ports that its pods do not have. Only a headless Service can have no ports. So assume
+    // that the Service has ports if it is not headless and Kubernetes manages its slices.
     const nlohmann::json& labels = json::at(object, "metadata", "labels");
     slice.has_ports = !labels.contains("service.kubernetes.io/headless") &&
                       slice_text(json::at(labels, "endpointslice.kubernetes.io/managed-by")) ==
@@ -156,8 +156,8 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
         return {{}, "no pod has a TCP port " + wanted + "; check the Service's ports and their targetPort"};
     const std::string problem = fmt::format(
         "no pod has a TCP port {}; in `discover`, use one of the Service's ports: {}", wanted, known);
-    // When a Service gets a second port, Kubernetes requires a name for the first one, so the previous port
-    // may now match only by its number.
+    // Look for the previously selected port by its name, and then by its number. The name can change: when a
+    // Service with one unnamed port gets a second port, Kubernetes requires names for both.
     if (numbered && (select(has_last_name) || select(has_last_number)))
         return {last_port_->name, problem + ". The former port stays in use until this sidecar restarts"};
     return {{}, problem};

@@ -16,8 +16,8 @@ constexpr Duration kSliceListTimeout = std::chrono::seconds(10);
 // A watch that has stayed open this long counts as a success.
 constexpr Duration kWatchStableAfter = std::chrono::seconds(3);
 
-// Every pod has an address in the cluster's primary IP family, which is the family of the API server's
-// Service.
+// Every pod has an address in the Kubernetes cluster's primary IP family. The API server's Service always
+// uses that family, so its address shows which family is primary.
 bool primary_family_is_ipv6() {
     const char* const host = std::getenv("KUBERNETES_SERVICE_HOST");
     return host != nullptr && std::strchr(host, ':') != nullptr;

@@ -49,8 +49,9 @@ BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, 
     for (Part* const part : parts) {
         part->enter(*this, outcome);
         // `received` is the client's original body, which a call with a single part may forward unchanged.
-        // Discard it once the part shares a call. It lacks the timestamps that were added to the item, and an
-        // item that is resent alone needs the same timestamps to overwrite its first copy.
+        // Discard that body once the part shares a call, because the part may later be resent alone. The
+        // resend must carry the timestamps that Outrider added to the item, so that it overwrites the first
+        // copy. The original body lacks those timestamps.
         if (parts.size() > 1 || !layer->settings_.keeps_format()) part->item.received.clear();
         slots_.push_back({part, part->request, std::move(part->item), part->target});
     }
@@ -145,9 +146,9 @@ void BatchLayer::Batch::compose_body() {
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
 
-    // If the call may be rejected and resent in halves (send_halves()), hide kSent from the parts. An
-    // exchange whose client has disconnected cancels its request soon after kSent, so that request's item
-    // would be missing from the resend.
+    // If the call may be rejected and resent in halves (send_halves()), tell the parts that it is still being
+    // sent. A request whose client has disconnected is canceled soon after it is reported as sent. Its item
+    // would then be missing from the resend.
     if (progress == Progress::kSent && may_need_halves()) {
         progress = Progress::kSending;
         layer_->worker_.loop().schedule(clients_check_timer_, kBatchClientsCheckInterval);
@@ -182,8 +183,9 @@ void BatchLayer::Batch::abandon(const Part& part) {
     }
 
     if (request_->sent) {
-        // The departing part may have told its key store that its outcome is unknown. Its item cannot be
-        // removed from the body anymore, so forbid a retry, which would send that item again.
+        // The canceled part may have told its key store that its outcome is unknown. The call was already
+        // sent, so the part's item can no longer be removed from the body. Forbid a retry of the call, which
+        // would send that item again.
         request_->repeatable = false;
         part.request->outlives_client = true;
     } else {
@@ -274,7 +276,8 @@ void BatchLayer::Batch::copy_log_fields(Request& to) const {
 
 // ---- the response -----------------------------------------------------------------------------------------
 
-// A client that reads slowly must not hold up the others.
+// Pauses the response for a slow client, but only if the response passes straight through to a single client.
+// The call then stops counting against its queue's limit, so that this client does not delay other calls.
 void BatchLayer::Batch::read_disable() {
     if (!call_ || !passes_through() || status_ == 0) return;
     unblock_queue();
@@ -470,8 +473,8 @@ void BatchLayer::Batch::record_proof(bool split) {
         layer_->proofs_.record(slot.target, response, layer_->worker_.loop().now());
 }
 
-// Tries to split the response to a single request, which was forwarded unchanged, to learn whether its target
-// supports batches.
+// Learns whether a target supports batches, by trying to split the response to a call with a single part. The
+// client gets that response unchanged either way.
 void BatchLayer::Batch::check_lone_response() {
     if (status_ / 100 != 2 || body_truncated_ || !inflate_response()) return;
     record_proof(layer_->splitter_.split(items(), response_body_).ok());

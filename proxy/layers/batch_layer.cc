@@ -34,7 +34,7 @@ std::string describe_limit(filters::BatchQueue::Limit limit, const config::Batch
 // timestamps would overwrite each other, so each request in this process gets a different microsecond. The
 // last three digits are random, to avoid collisions between sidecars.
 std::int64_t distinct_unix_nanos(WorkerContext& worker) {
-    // If the last timestamp is further ahead than this, the clock was set back.
+    // If the last timestamp is more than this far ahead of the clock, assume that the clock was set back.
     constexpr std::int64_t kAheadMicrosMax = 60'000'000;
     static std::atomic<std::int64_t> latest{0};
     const std::int64_t now = worker.loop().wall().unix_micros;
@@ -118,8 +118,9 @@ void BatchLayer::Group::set_stalled(bool is_stalled) {
         part->sink().on_progress(is_stalled ? Progress::kWaiting : Progress::kSending);
 }
 
-// On a weighted route, each call picks its cluster at random. The count is then that of the cluster with the
-// most usable endpoints.
+// Counts the usable endpoints, and the "stranded" calls: those in flight to an endpoint that no longer gets
+// new calls. On a weighted route, each call picks its cluster at random, so the usable endpoints are counted
+// for the cluster that has the most.
 filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const Request& request = *waiting.begin()->second->request;
     if (request.hooks && request.hooks->required_endpoint()) return {};
@@ -134,8 +135,8 @@ filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     for (std::size_t i = 0; i < request.route->clusters.size(); ++i) {
         if (!request.route->pick && i != request.context.choice) continue;
         const std::size_t index = request.route->clusters[i];
-        // With a `hash_key`, all requests in a group have the same key, so they all go to one endpoint. The
-        // exception is a key that is the client's address, which may differ within a group.
+        // With a `hash_key`, all requests in a group hash to the same value, so they all go to one endpoint.
+        // The exception is hashing by the client's address, which may differ within a group.
         const auto& hashed = request.configuration->shared->clusters[index].settings->hash_key;
         const bool sticks = hashed && hashed->kind != config::Selector::Kind::kSource;
         WorkerCluster& cluster = *request.configuration->clusters[index];
@@ -265,9 +266,9 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
-    // A body may hold a single string instead of an array of items. A server that does not number its results
-    // may then respond without an array, too. Such requests therefore count as a separate target, so that the
-    // layer learns separately whether their responses can be split.
+    // A body may hold a single string instead of an array of items. The server's response may then have no
+    // array either, unless the server numbers its results (`renumber`). So treat requests with a single
+    // string as a separate target. The layer then learns separately whether their responses can be split.
     target = filters::key_hash(
         fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
                     context.authority, filters::without_parameters(context.target, settings.ignore_query)));
@@ -297,9 +298,11 @@ void BatchLayer::Part::on_whole_body() {
 // Charges the item to the memory budget, or returns false if there is no room.
 //
 // A waiting part cannot be evicted, so a route with a stalled service could take the memory that other routes
-// need. A route therefore stops queuing once the budget is half full. However, while its parts use at most an
-// eighth of the worker's share, it may queue until the budget is full, so that slow clients on other routes
-// cannot lock it out.
+// need. A route therefore stops queuing once the budget is half full.
+//
+// There is an exception for a route whose parts use at most an eighth of this worker's share of the budget.
+// Such a route may queue until the budget is full. Otherwise, slow clients on other routes could fill half of
+// the budget and stop this route from queuing at all.
 bool BatchLayer::Part::charge_item() {
     Budget& budget = loop().budget();
     const std::size_t item_bytes = item.text.capacity() + item.received.capacity();
@@ -435,7 +438,8 @@ Failed BatchLayer::Part::with_cause(Failed failed) const {
     return failed;
 }
 
-// An earlier call with this part may have been executed, even if a later call was never sent.
+// Fails the part. If any call with this part was sent, the failure says that the request may have been
+// executed, even if the latest call was not sent.
 void BatchLayer::Part::fail(Failed failed) {
     failed.may_have_executed |= sent_ || (batch_ && batch_->sent());
     failed = with_cause(std::move(failed));

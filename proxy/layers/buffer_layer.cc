@@ -29,9 +29,10 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
 }  // namespace
 
 ResponseHandle BufferLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    // Do not buffer a request from another member of the leadership group, which has already buffered it.
-    // Reading the body here would also send that member the go-ahead (request_body.h) too early: the member
-    // would discard its copy of the body, although it might still have to resend the request.
+    // Do not buffer a request that another member of the leadership group has forwarded, because that member
+    // has already buffered it. Also, reading the body here would send the go-ahead too early. The go-ahead is
+    // the 102 response that asks the member for the rest of the body (request_body.h). It makes the member
+    // discard its copy of the body, which it might still need to resend the request.
     if (request->context.from_member) return next_->handle(request, sink);
     if (request->body.complete() || request->context.grpc || request->head().upgrade)
         return next_->handle(request, sink);

@@ -87,8 +87,8 @@ struct ClaimStepChooser {
 
     ClaimStep without_response(const idempotency::Conflict& done) const {
         // The request was executed, but its response is not stored. A webhook sender retries until it gets a
-        // 2xx, so replay the stored status if it is one. Otherwise use 200, as for a key that an operator
-        // resolved without a status.
+        // 2xx, so replay the stored status if that status is a 2xx. Otherwise, respond with 200. That
+        // happens, for example, if an operator resolved the key without a status.
         if (policy == KeyPolicy::kWebhook) {
             const std::uint16_t status = done.status / 100 == 2 ? done.status : 200;
             return idempotency::Replay{status, status_only_response(status)};

@@ -91,8 +91,8 @@ class FilterLayer::StoppedRequest final : public Relay {
     MemberTimer<&StoppedRequest::on_delay_end> delay_timer_{*this};
 };
 
-// Buffers a body that may hold the idempotency key. The later filters and the layers then know whether the
-// request has a key, as they do for a key in a header.
+// Buffers a body that may hold the idempotency key. The later filters and layers can then tell whether the
+// request has a key, just as they can when the key is in a header.
 class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Owner {
   public:
     BufferingRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink)

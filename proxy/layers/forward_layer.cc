@@ -44,8 +44,8 @@ bool may_wait_for_go_ahead(const http::RequestHead& head) {
 
 }  // namespace
 
-// Makes a call use the leader as its only endpoint (see call_hooks.h). If a check fails with kNotLeading, the
-// layer looks for the leader again and starts a new call.
+// Makes a call use the leader as its only endpoint (see call_hooks.h). If one of the hooks returns
+// Failure::kNotLeading, the layer looks for the leader again and starts a new call.
 class ForwardLayer::Hooks final : public CallHooks {
   public:
     Hooks(const Request& request, WorkerCluster& cluster)
@@ -60,8 +60,9 @@ class ForwardLayer::Hooks final : public CallHooks {
         return !leader() && !cluster_.no_endpoint();
     }
 
-    // After the leader has rejected a request, one request at a time probes whether it accepts requests
-    // again. Returns true if this request becomes the probe.
+    // After the leader has rejected a request, the other requests wait. One of them at a time is sent as a
+    // probe, to find out whether the leader accepts requests again. Returns true if this request becomes the
+    // probe.
     bool take_probe() {
         is_probe_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
         return is_probe_ && !waits_in_layer();
@@ -273,8 +274,8 @@ bool ForwardLayer::ForwardedRequest::decide_retry(Failure failure) {
     if (failure == Failure::kNotLeading) return true;
     hooks_->count_wait();
     if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
-    // Retry after kLeaderLost only if a new leader is known. Without one, kLeaderLost means that `hold` has
-    // already expired, so the request must not wait again.
+    // After Failure::kLeaderLost, retry only if a new leader is known. If none is known, that failure is
+    // reported only after `hold` has expired, so the request must not wait again.
     const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
                       (failure == Failure::kLeaderLost && hooks_->knows_leader());
     if (!lost || !may_repeat_at_next_leader(*request_)) return false;

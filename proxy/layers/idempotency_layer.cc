@@ -37,9 +37,10 @@ bool speaks_grpc(const Request& request) {
 idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
     const filters::Context& context = request.context;
     const std::string& service = context.node->service;
-    // For an exclusive key (a random UUID on an exactly-once route), the store compares the paths of
-    // requests. The label must then use the route's spelling of the path, and must not truncate the path
-    // without adding a digest.
+    // A key is "exclusive" if it is a random UUID on an exactly-once route. For such a key, the store
+    // compares the paths in the labels to recognize a retry. Equivalent paths must look the same, so use the
+    // path as the route spells it (/refund for /Refund). Different paths must look different, so add a digest
+    // if a long path is truncated.
     const bool respelled = exclusive && !context.route_spelling.empty();
     return {.route = request.route->settings->name,
             .key = std::string(context.key->text),
@@ -52,7 +53,8 @@ idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
                 exclusive ? idempotency::LongPath::kCutWithDigest : idempotency::LongPath::kCut)};
 }
 
-// Also finds a header that a filter has removed, because the fingerprint covers what the client sent.
+// Returns the Content-Type that the client sent, even if a filter has removed that header. The request's
+// fingerprint must cover what the client sent.
 std::optional<std::string_view> sent_content_type(const http::RequestHead& head) {
     for (const http::FieldRef& field : head.all()) {
         if (field.id == http::FieldId::kContentType) return head.value(field);
@@ -60,10 +62,12 @@ std::optional<std::string_view> sent_content_type(const http::RequestHead& head)
     return std::nullopt;
 }
 
-// Returns false if memory is too short to replay a response of this size. The larger the response, the
-// earlier it is rejected. Eviction cannot be relied on here: it runs only between events, and a store may
-// deliver thousands of replays in one event. They could exhaust the memory budget and cause new requests to
-// be rejected.
+// Returns false if there is too little memory to replay a response of this size. A large response is rejected
+// at a lower memory usage than a small one.
+//
+// Without this check, replays could exhaust the memory budget and cause new requests to be rejected. Evicting
+// slow clients would not prevent that: eviction runs only between events, and a store may deliver thousands
+// of replays in one event.
 bool has_room_for_replay(const Budget& budget, std::size_t bytes) {
     if (bytes <= http::kStreamBytes) return true;
     return !budget.above(bytes > BodyQueue::kSmallMax ? Budget::Level::kEviction
@@ -222,19 +226,23 @@ void IdempotentRequest::ask_store() {
         const filters::IdempotencyKey& key = *request_->context.key;
         keyed_.end_user = key.end_user;
         keyed_.label.key = key.end_user.hex();
-        // The store does not replay a response that is older than stale_after. Use that to skip a response
-        // that execute_copy() has already rejected, or one from before a write by this user that the store
-        // was not told about (user_write_layer.h).
+        // The store does not replay a response that is older than `stale_after`. Use that limit to skip two
+        // kinds of stored responses:
+        // - a response that execute_copy() has already rejected for this request
+        // - a response that predates a write by this user, if the store missed that write
+        // (user_write_layer.h)
         const auto& missed_writes = request_->route->idempotency->store->missed_writes;
         terms.stale_after = key.cookie_changed ? Duration(0) : missed_writes.time_since(key.end_user, now());
     }
     store().claim(*this, keyed_, terms, now());
 }
 
-// With content-based deduplication, executes an apparent duplicate whose stored response sets a cookie that
-// may belong to another anonymous user. The request claims the key again, so that its own duplicates are
-// recognized. If it then meets another such response, it is forwarded without a claim. Claiming again and
-// again would make anonymous users with identical requests wait for each other.
+// Executes a request that content-based deduplication took for a duplicate. The stored response cannot be
+// replayed, because it sets a cookie that may belong to another anonymous user.
+//
+// The request claims the key again, so that its own duplicates are recognized. If that claim finds another
+// response with such a cookie, the request is forwarded without a claim. Repeating the claim indefinitely
+// would make anonymous users with identical requests wait for each other.
 void IdempotentRequest::execute_copy() {
     if (request_->context.key->cookie_changed) {
         forward_unprotected();
@@ -245,8 +253,8 @@ void IdempotentRequest::execute_copy() {
 }
 
 void IdempotentRequest::on_body_refused(bool too_large) {
-    // A body that is too large to buffer is not an error. Claim the key based on the start of the body, and
-    // leave the rest unread until then.
+    // A body that is too large to buffer is not an error. Claim the key with a fingerprint of the start of
+    // the body. The rest of the body stays unread until the store has responded.
     if (too_large) {
         claim();
         return;
@@ -313,8 +321,9 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
 }
 
 // A request normally releases its claim while it waits to be sent, and claims the key again later
-// (claim_state.h). On a route that fails open, it keeps the claim: if the store failed after the release, the
-// request and all its waiting duplicates would be executed.
+// (claim_state.h). On a route that fails open, the request keeps its claim instead. Otherwise, the store
+// could fail between the release and the second claim. Such a route would then forward the request and all
+// its waiting duplicates unprotected.
 bool IdempotentRequest::prepare_to_send(SendTime when) {
     const bool keeps_claim = rules_of(policy_).on_wait == PolicyRules::kKeepClaim ||
                              settings().on_store_error == config::OnStoreError::kForward || request_->late;
@@ -418,8 +427,8 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         if (!buffer_.client_left()) invalidate_own_end_user();
     }
 
-    // With response_of_mark, this request was executed itself, and gets the response that its handler passed
-    // to outrider.mark(). It does not count as a duplicate.
+    // If `response_of_mark` is set, this request is not a duplicate. The service executed it, and the replay
+    // is the response that the handler passed to outrider.mark().
     if (!response_of_mark)
         request_->context.key_outcome = waited_for_duplicate_ ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kReplayed);

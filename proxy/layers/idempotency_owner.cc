@@ -14,12 +14,14 @@ namespace outrider::proxy {
 
 namespace {
 
-// A stream that is too large to store, and whose client has disconnected, gets this long to finish before it
-// is closed. It may really be a large unary gRPC response, whose status arrives only at the end.
+// If a streamed response is too large to store and its client has disconnected, the stream gets this long to
+// finish before it is closed. The delay helps a large unary gRPC response, which looks like a stream and
+// reports its status only at the end.
 constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
 
 // Returns true if the upstream sidecar reports that an attempt with this idempotency key may still be
-// running. That sidecar prevents a second execution, and only a retry can fetch its response.
+// running. That sidecar prevents a second execution, so a retry is safe. A retry is also the only way to get
+// the running attempt's response.
 bool in_flight_upstream(const Request& request, const http::ResponseHead& head) {
     if (!request.deduplicated) return false;
     return (head.status == 409 && proxy_asks_for_retry(head)) ||
@@ -124,8 +126,9 @@ void IdempotentRequest::on_failed(const Failed& failed) {
     ended_ = true;
     buffer_.cancel_timer();
 
-    // The failed call would discard any further body bytes. Release it so that they are kept, because an
-    // unsent upload may still go to another leader once the store has recorded the failure.
+    // The failed call would discard any body bytes that still arrive, so release the call. Those bytes may
+    // still be needed: an upload that was not sent may go to another leader once the store has recorded the
+    // failure.
     if (!request_->body.complete()) release_inner();
     if (claim_.is_owner()) decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
     if (buffer_.streaming()) {
@@ -225,8 +228,11 @@ void IdempotentRequest::finish_if_ready() {
 // ---- timeouts and client disconnects ----------------------------------------------------------------------
 
 // Returns true if the request may continue past its timeout. The default timeout does not interrupt a
-// streamed response or an upload, just as for a request without an idempotency key. An upload may then still
-// be sending after attempt_end, so it is exempt only if the policy never lets a retry take over the key.
+// streamed response or an upload, just as for a request without an idempotency key.
+//
+// An upload that continues may still be sending after attempt_end. If a retry could take over the key at that
+// point, both requests could be executed. So an upload continues only if the policy never lets a retry take
+// over the key.
 bool IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout.has_value() ||
         request_->context.time_left != request_->route->settings->timeout_or_default())
@@ -298,8 +304,8 @@ void IdempotentRequest::continue_without_client() {
 
     loop().schedule(attempt_deadline_, std::max(*request_->attempt_end - now(), Duration(0)));
 
-    // Free the client's stream slot and count the request now, so that neither has to wait for a hung
-    // service.
+    // Free the client's stream slot now. If the client's stream has closed, also record the request in the
+    // metrics now. Otherwise, both would be delayed for as long as the service hangs.
     request_->stream_slot.reset();
     if (request_->client) request_->count();
 }
@@ -339,8 +345,9 @@ void IdempotentRequest::on_attempt_deadline() {
     decide(OwnerEvent::kBrokenOff);
 }
 
-// First expire the request. If it is still unsent, that fails it and releases its key. If it was sent, it
-// would keep waiting for a late response, so end it explicitly.
+// Ends a request that is continuing without its client. The request is expired first. If it has not been
+// sent, expiring fails it and releases its key. If it has been sent, it would keep waiting for a late
+// response, so it is also ended explicitly.
 void IdempotentRequest::give_up() {
     if (claim_.is_owner() && !request_->late) inner_->expire();
     if (!claim_.is_owner()) return;

@@ -140,7 +140,8 @@ class LocalHooks final : public CallHooks {
     const bool key_at_stake_;
     const Instant began_;
     const Reads::ResponseTo response_to_;
-    // Holds Reads::floor() from before the request was sent.
+    // The lowest position that the service may report in its response, as of before the request was sent. A
+    // lower position means that the service has lost writes.
     leadership::Position floor_;
     std::optional<std::uint32_t> partition_;
 };
@@ -157,8 +158,8 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     // position for each request.
     if (route.batch) return {};
 
-    // The same applies if reads have idempotency keys, because the key store would record a stale response
-    // before this layer could reject it.
+    // Only the leader serves reads if they have idempotency keys. Otherwise, the key store could record a
+    // follower's stale response before this layer could reject that response.
     if (const auto& keys = request.context.idempotency_settings()) {
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
@@ -191,8 +192,9 @@ bool is_unreachable(Failure failure) {
 
 }  // namespace
 
-// Chooses the branch for one request, and moves the request to the forward branch if the local one
-// cannot serve it.
+// Chooses how to serve one request. The "local branch" sends it to this sidecar's own service, and the
+// "forward branch" sends it to the leader's sidecar. If the local branch cannot serve the request, the
+// request moves to the forward branch.
 class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
   public:
     GuardedRequest(LeaderLayer& layer, const Ref<Request>& request, ResponseSink& sink)
@@ -238,7 +240,7 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     MemberTimer<&GuardedRequest::check_follower_read> follower_check_timer_{*this};
     MemberTimer<&GuardedRequest::start_forwarding> forward_start_timer_{*this};
 
-    // Holds the context from before the local branch's filters, while the request is on that branch.
+    // While the request is on the local branch, holds its context from before the filters ran.
     std::optional<filters::Context> unfiltered_;
     std::optional<leadership::Position> min_position_;  // only for a follower read
     bool response_began_ = false;
@@ -308,7 +310,8 @@ void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
     if (request_->hooks->check_change(change, {})) on_failed({Failure::kNotLeading});
 }
 
-// A service that hangs sends no error, so only its health check distinguishes it from a slow one.
+// Passes a follower read to the leader if the local service hangs. A service that hangs sends no error, so
+// only its health check distinguishes it from a slow service.
 void LeaderLayer::GuardedRequest::check_follower_read() {
     WorkerCluster& cluster = *request_->worker_cluster();
     const Ref<Endpoint>& endpoint = request_->endpoint;
@@ -393,8 +396,9 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
         }
     }
 
-    // kNotLeading tells the client that its request was not executed. Here, an earlier batched call that
-    // contained this request may have been executed, so report kLeaderLost instead.
+    // Failure::kNotLeading would tell the client that its request was not executed. That may be untrue here,
+    // because the request was part of an earlier batched call that may have been executed. Report
+    // Failure::kLeaderLost instead.
     if (leadership_lost && failed.may_have_executed && !request_->is_read_only()) {
         sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
         return;

@@ -73,8 +73,9 @@ void ResponseBuffer::begin_streaming() {
     stream(body_);
 }
 
-// Passes body bytes to the client. If the length is known, the most recent byte is withheld. It might be the
-// last one, and would then complete the response before the store has recorded it.
+// Passes body bytes to the client. If the body's length is known, the most recent byte is withheld, because
+// it might be the body's last byte. Sending that byte would give the client a complete response before the
+// store has recorded the response.
 void ResponseBuffer::stream(std::string_view slice) {
     if (slice.empty()) return;
     if (!length_) {

@@ -28,7 +28,8 @@ bool store_learns_anyway(const Request& request, const RouteEntry& route,
            request.route->idempotency->store == route.idempotency->store;
 }
 
-// Delays a write until all stores have replied, or until the deadline.
+// Tells the key stores that the user is sending a write. Delays that write until all stores have replied, or
+// until a deadline passes.
 class UserWriteRequest final : public Relay {
   public:
     UserWriteRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,

@@ -39,8 +39,9 @@ void WholeBody::collect() {
     if (make_room()) read();
 }
 
-// Estimates how many bytes this object will buffer. For a body of unknown length, the estimate is its current
-// size while it is small, and the limit once it exceeds BodyQueue::kSmallMax.
+// Estimates how many bytes this object will buffer. If the body's length is unknown, the estimate is the
+// number of bytes received so far. Once that number exceeds BodyQueue::kSmallMax, the estimate is the size
+// limit.
 std::size_t WholeBody::expected_size() const {
     const http::RequestHead& head = request_->head();
     const std::string_view text = request_->body.text();
@@ -61,8 +62,9 @@ bool WholeBody::make_room() {
     BodyQueue& queue = request_->body_queue();
     BodyQueue::Reservation& reservation = request_->body_reservation;
 
-    // With kWait, reserve the whole expected size up front, so that partly read bodies cannot block each
-    // other. With kRefuse, a body never waits, so reserve only what has arrived.
+    // If the body may wait for memory (kWait), reserve its whole expected size up front. Otherwise, partly
+    // read bodies could each hold some memory while waiting for more, and block each other. A body that never
+    // waits (kRefuse) reserves only what has arrived.
     const std::size_t bytes = when_full_ == WhenFull::kWait ? expected_size() : request_->body.size();
     if (bytes <= std::max(BodyQueue::kSmallMax, reservation.bytes)) return true;
 

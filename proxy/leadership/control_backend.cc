@@ -1,5 +1,6 @@
-// Elects through the control plane: runs leadership::KeyElection over the client of [control]. There are two
-// keys under PREFIXleadership/GROUP/, or under PREFIXleadership/GROUP/PARTITION/:
+// Elects a leader through the control plane. leadership::KeyElection makes the decisions, and this file sends
+// its requests to the control plane in [control]. An election uses two keys, under PREFIXleadership/GROUP/ or
+// under PREFIXleadership/GROUP/PARTITION/:
 //   leader   {"proof":"…","node":"ledger-0","address":"10.0.0.7:8080","token":"1766019600123"}, with a lease
 //   token    the highest token so far, without a lease
 #include <algorithm>
@@ -31,8 +32,9 @@ namespace v3 = client::v3;
 // with its default timeouts.
 constexpr Duration kControlLeaseMin = 2s;
 
-// A member must not campaign for a partition until it knows which member should lead it (partitions.h). Until
-// then, this is its takeover delay.
+// The initial delay before a member campaigns for a partition. It is practically infinite, because a member
+// must not campaign until it knows which member should lead that partition (partitions.h).
+// set_takeover_delay() then replaces this delay.
 constexpr Duration kNever = 24h * 365;
 
 // A partition polls its keys only once in this many lease periods, because a group has many partitions, and
@@ -236,16 +238,16 @@ class ControlBackend final : public ElectionBackend {
         return out;
     }
 
-    // Counts a call in `campaigns_`, unless this member leads. Returns the amount to subtract when
-    // the call ends.
+    // Adds a call to `campaigns_`, the number of campaign requests in flight, unless this member is the
+    // leader. Returns the amount to subtract when the call ends.
     unsigned count_campaign() {
         const unsigned count = election_.own_term(uv::read_boot_clock()) ? 0 : 1;
         *campaigns_ += count;
         return count;
     }
 
-    // Sends a grant, a renewal or the transaction. `took_effect` tells from the response whether
-    // the call succeeded.
+    // Sends a lease grant, a lease renewal, or the transaction that writes the election's keys. `took_effect`
+    // takes the response, and returns whether the call succeeded.
     template <typename Call, typename TookEffect>
     void call(const leadership::Request& request, const Call& body, TookEffect took_effect) {
         control_.call(body, options(request),
@@ -315,8 +317,8 @@ class ControlBackend final : public ElectionBackend {
 
         const leadership::Leader leader = leader_from(record.value());
         // Treat a replayed record like one without a proof. Any client can recreate an expired lease and
-        // write the old record again, and its proof is still valid. A real member would have written a higher
-        // token.
+        // write an old record again, and that record's proof is still valid. A replay is recognized by a
+        // newer revision without a higher token, because a real member always writes a higher token.
         if (leader.token <= proven_token_ && record.mod_revision() > proven_revision_) return;
         if (leader.token > proven_token_) {
             proven_token_ = leader.token;

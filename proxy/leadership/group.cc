@@ -154,8 +154,8 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
 void Leadership::Group::report_health(Instant now) {
     const bool program_fit = !standby_ || standby_->program().may_lead();
     const bool fit = healthy_ && program_fit;
-    // If a cold standby's program cannot lead, the handover is urgent. The exception is a program in
-    // Phase::kFailed. It is stopped too, but may finish its requests first.
+    // If a cold standby's program is unfit to lead, the handover is urgent. The exception is a program in
+    // Phase::kFailed. Such a program is also stopped, but it may first finish its requests.
     const bool may_finish =
         program_fit || standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
     Handover kind = may_finish ? Handover::kUnhealthy : Handover::kUrgent;
@@ -190,8 +190,9 @@ leadership::MemberStatus Leadership::Group::own_status() const {
 }
 
 void Leadership::Group::read_statuses(Instant now) {
-    // If the members disagree on `standby`, only report it, in the log and as an alert. A hot member may
-    // still lead, because its program may already be running, and a cold member must not start a second copy.
+    // If some members are hot standbys and others are cold, only report the mismatch, in the log and as an
+    // alert. Do not stop a hot member from becoming the leader. Its program may already be running, and a
+    // cold leader would start a second copy.
     const std::string mismatch =
         leadership::standby_mismatch(self_, standby_.has_value(), backend_->statuses());
     if (mismatch != standby_mismatch_ && !mismatch.empty())
@@ -376,8 +377,9 @@ leadership::RequestWait::WriteGrace Leadership::Group::write_grace() const {
     if (owner_.draining_ || standby_ || !backend_->has_statuses()) return {};
     const bool other_may_lead =
         std::ranges::any_of(backend_->statuses(), [](const auto& other) { return other.second.may_lead; });
-    // If this leader has recovered, it can be elected again, so it counts as a possible successor too.
-    // Otherwise, one hung request could block the whole group.
+    // While no member may lead, the handover keeps waiting for the writes in flight. If this leader has
+    // recovered, it can be elected again, so it counts as a possible successor too. Otherwise, one hung
+    // request could block the whole group.
     return {.check_interval = check_interval_, .nobody_may_lead = !other_may_lead && !wants_to_lead()};
 }
 
