@@ -11,8 +11,9 @@ bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberC
     const auto& routes = snapshot.settings.routes;
     const auto route = std::ranges::find(routes, group, &config::RouteSettings::leader_guard);
     if (route == routes.end()) return true;
-    // A member needs a valid certificate to lead, because followers could not connect to it otherwise. All of
-    // a group's routes share one listener.
+    // If the group's listener requires TLS, a member needs a valid certificate to lead, because followers
+    // could not connect to it otherwise. All of a group's routes share one listener, so it is enough to check
+    // the first route.
     const tls::Mode mode = snapshot.listener(route->listener)->settings->tls;
     return member.has_version &&
            (mode == tls::Mode::kOff || mode == tls::Mode::kOptional || member.has_certificate);

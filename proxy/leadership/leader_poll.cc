@@ -29,8 +29,9 @@ class LeaderPoll::Group final : private Timer {
         owner_.loop_.schedule(*this, Duration(0));
     }
 
-    // `listener` is the TLS mode of this sidecar's guarded listener. The leader's listener is assumed to have
-    // the same mode, or to get it soon. `member` is the mode in which to connect if that listener uses TLS.
+    // Sets the TLS options for connections to the leader. `listener` is the TLS mode of this sidecar's
+    // guarded listener. The leader's listener is assumed to have the same mode now, or soon. If that mode is
+    // not "off", connections to the leader use the mode `member`.
     void use_tls(tls::Mode listener, tls::Mode member) {
         tls_ = {listener == tls::Mode::kOff ? listener : member, owner_.identity_};
         may_fall_back_ = listener == tls::Mode::kOptional;
@@ -138,8 +139,9 @@ void LeaderPoll::configure(
 }
 
 std::function<void(const std::string&)> LeaderPoll::on_check(const std::string& cluster) const {
-    // Note each leader's position now, when the health check is sent. If the response reports a lower
-    // position than this floor, the service has lost writes.
+    // For each group that this sidecar leads, note the highest position that the service has reported so far
+    // (the "floor"). Do so now, when the health check is sent. If the response reports a position below the
+    // floor, the service has lost writes.
     std::map<std::shared_ptr<LeaderState>, leadership::Position> floors;
     for (const auto& [name, group] : groups_) {
         if (const auto state = group->state_for(cluster))

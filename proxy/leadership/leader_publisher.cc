@@ -42,8 +42,9 @@ void LeaderPublisher::publish_leader(ElectionBackend& backend, bool admits, Dura
     hooks_.leader_changed();
     if (address) hooks_.abort_requests(AbortScope::kUnsent);
 
-    // Each change restarts the wait for responses from former leaders. If there is no successor, the former
-    // leader may still be working, so the wait also includes `hold`.
+    // Requests that were forwarded to a former leader are aborted after a grace period, which each change of
+    // leader restarts. If there is no new leader, the former leader may still be working on those requests,
+    // so the grace period is extended by `hold`.
     abort_forwarded_at_ = now + kLastResponsesGrace + (address ? Duration(0) : hold);
 }
 
@@ -63,8 +64,8 @@ void LeaderPublisher::log_change(const std::optional<leadership::Leader>& leader
 }
 
 void LeaderPublisher::on_time(bool handing_over, Instant now) {
-    // Postpone the abort while this member hands over. Requests that had waited for a leader may have been
-    // forwarded to this sidecar itself, and they may still finish.
+    // While this member hands over, postpone the abort of forwarded requests. A request that had waited for a
+    // leader may have been forwarded to this sidecar itself, and such a request may still finish.
     if (handing_over) abort_forwarded_at_ = std::max(abort_forwarded_at_, now + kLastResponsesGrace);
     if (now < abort_forwarded_at_) return;
 

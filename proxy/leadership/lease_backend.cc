@@ -26,7 +26,8 @@ using leadership::LeaseRecord;
 // failing, this is therefore the polling interval.
 constexpr Duration kLeaseWatchBackoff = std::chrono::milliseconds(500);
 
-// A watch counts as working if it has not failed again within this time, even if the Lease has not changed.
+// A failed watch is reported as a problem for this long. If the next watch has not failed by then, it counts
+// as working, even if it has delivered no event.
 constexpr Duration kLeaseWatchProvenAfter = std::chrono::seconds(3);
 
 leadership::LeaseElection::Settings lease_election_settings(const ElectionContext& context) {
@@ -126,8 +127,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     bool has_successor() const override { return election_.has_successor(); }
 
     std::string waits_for() const override {
-        // The first election takes a whole lease. This pod stays unready until then, so older pods without a
-        // sidecar keep the traffic.
+        // The first election takes one lease duration. This pod stays unready until the election is over, so
+        // that the traffic keeps going to the older pods, which have no sidecar.
         const bool never_held = election_.record().token == 0 && election_.record().holder.empty();
         if (election_.informed() && never_held && !election_.expired())
             return "the first election takes place one lease duration after the Lease was created";
@@ -242,8 +243,9 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         if (election_.leader(now) && !election_.own_term(now)) write_failure_.clear();
     }
 
-    // Watches from `version`, although the server may reject it as too old if the Lease has not changed for a
-    // while. Watching from version 0 would avoid that, but an API server on etcd 3.4 rejects version 0.
+    // Watches the Lease for changes after `version`. The API server may reject `version` as too old if the
+    // Lease has not changed for a while. Watching from version 0 would avoid that problem, but an API server
+    // on etcd 3.4 rejects version 0.
     void watch(const std::string& version) {
         watched_version_ = version;
         watch_ =

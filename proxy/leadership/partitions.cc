@@ -132,7 +132,8 @@ void Partitions::on_update(const client::WatchUpdate& update) {
     place();
 }
 
-// Computes the placement again, if the set of members that may lead has changed.
+// Recomputes the placement, which assigns each partition to a member. Does nothing unless the set of members
+// that may lead has changed.
 void Partitions::place() {
     std::vector<std::string> members;
     for (const auto& [name, status] : roster_->statuses()) {
@@ -146,6 +147,7 @@ void Partitions::place() {
     std::vector<std::uint32_t> placed;
     if (is_in_placement())
         placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
+    // A member waits one lease duration before it campaigns for a partition that is placed on another member.
     // A member that is left out of the placement, for example after /health/fail, waits twice as long, so
     // that it campaigns after all others.
     const Duration delay = is_in_placement() || members.empty() ? settings_.lease : 2 * settings_.lease;

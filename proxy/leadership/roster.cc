@@ -67,14 +67,15 @@ void Roster::on_event(const client::v3::Event& event) {
     }
 
     published_ = status;
-    // Write this member's status again if the stored one is missing or outdated, because a write that timed
-    // out may take effect after a newer one. Leave a valid status from another process with the same name
-    // alone, or the two processes would overwrite each other forever.
+    // Write this member's status again if the stored status is missing or outdated. It can be outdated
+    // because a write that timed out may take effect after a newer write. Do not overwrite a valid status
+    // from another process with the same name, or the two processes would overwrite each other forever.
     const bool own = lease_ && record.lease() == lease_->id().value;
     if (!put || !proven || (own && record.value() != own_record())) dirty_ = true;
 
-    // A process with the same name and a different secret also keeps restoring its own status. The backoff
-    // limits how fast the two overwrite each other.
+    // A status that is not authenticated with the group's secret may come from a process with the same name
+    // and a different secret. Both processes then keep restoring their own status. The backoff limits how
+    // fast they overwrite each other.
     if (put && !proven && !backoff_timer_.scheduled()) control_.loop().schedule(backoff_timer_, kRosterRetry);
 }
 

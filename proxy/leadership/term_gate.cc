@@ -14,7 +14,8 @@ void TermGate::update(leadership::Candidacy& candidacy, bool program_serves,
     std::optional<leadership::Leader> own_term = candidacy.own_term(now);
     if (!term_opened_ && !program_serves) own_term.reset();
     const bool open = own_term && candidacy.state() == leadership::State::kLeading;
-    // A term that is handed over before it has opened never admits a request.
+    // A term "opens" when it begins to admit requests. If the handover begins before the term has opened, the
+    // term never admits a request.
     if (!open && !term_opened_) own_term.reset();
     if (own_term) state_.open(own_term->token, own_term->until);
     publish_handover(candidacy.handover(), limits.planned_time_max(), now);
@@ -48,10 +49,12 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
     candidacy.outdated(state_.known_token(), now);
 }
 
-// Tells waiting requests whether a planned handover is in progress, in which case their wait does not count
-// against `hold`. A handover for bad health counts as planned too, but only if this term has admitted
-// requests. Otherwise, a program that fails to start on every member would cause one handover after another,
-// and keep the requests waiting.
+// Tells waiting requests whether a planned handover is in progress. The time that a request waits during a
+// planned handover does not count against `hold`.
+//
+// A handover because of bad health also counts as planned, but only if this term has admitted requests.
+// Without that condition, a program that fails to start on every member would cause one planned handover
+// after another, and the requests would keep waiting.
 void TermGate::publish_handover(std::optional<leadership::Handover> handover, Duration time_max,
                                 Instant now) {
     if (!handover) planned_until_.reset();

@@ -11,8 +11,9 @@ namespace outrider::proxy {
 
 namespace {
 
-// Limits the wait for the go-ahead, the 102 response with which an upstream sidecar asks for the rest of a
-// body (request_body.h). Older versions of Outrider never send it. curl waits just as long for 100 Continue.
+// The "go-ahead" is the 102 response with which an upstream sidecar asks for the rest of a body
+// (request_body.h). Older versions of Outrider never send it, so the wait for it is limited. curl uses the
+// same limit when it waits for 100 Continue.
 constexpr Duration kGoAheadWaitMax = std::chrono::seconds(1);
 
 struct OutcomeMetric {
@@ -176,9 +177,9 @@ void Attempt::await_go_ahead() {
     call_.worker().loop().schedule(go_ahead_timer_, kGoAheadWaitMax);
 }
 
-// Resumes an upload that was waiting for the go-ahead. A complete body is left alone, so that it keeps its
-// retry buffer. Resuming may deliver client bytes that end the call; the Event keeps the call alive until
-// this function returns.
+// Resumes an upload that was waiting for the go-ahead. If the body is already complete, does nothing, so that
+// the body keeps its retry buffer. Resuming may deliver bytes from the client that cause the call to end. The
+// Event keeps the call alive until this function returns.
 void Attempt::go_ahead() {
     const uv::Loop::Event event(call_.worker().loop());
     if (RequestBody& body = call_.request().body; !body.complete()) body.on_go_ahead();
@@ -206,9 +207,9 @@ void Attempt::fail_invalid_response(const char* reason) {
 
 void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     http::ClientStream& stream = *stream_;
-    // stream.cancel() may leave the connection open, but a late attempt (attempt.h) must not send any bytes
-    // after attempt_end. Treat its cancellation as a timeout, so that stream.abandon() ends the stream at
-    // once.
+    // A late attempt is one that continues after its timeout (attempt.h). It must not send any bytes after
+    // attempt_end, but stream.cancel() may leave the connection open. Treat the cancellation of a late
+    // attempt as a timeout, so that the code below calls stream.abandon(), which ends the stream at once.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
     if (outcome == AttemptOutcome::kCanceled) {
@@ -371,8 +372,8 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     } else if (failure.error == http::ClientError::kConnectTimeout) {
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (suggests_other_service(failure)) {
-        // Record this as a connect timeout, which has the desired effect: the endpoint becomes unhealthy, but
-        // keeps its connections.
+        // Record this failure as a connect timeout, because a connect timeout has the effect that is wanted
+        // here: the endpoint becomes unhealthy, but keeps its connections.
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (!local && is_endpoint_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);

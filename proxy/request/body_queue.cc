@@ -9,8 +9,9 @@ namespace {
 // finish the reserved body until the waiting body is read.
 constexpr Duration kStalledAfter = std::chrono::seconds(1);
 
-// Returns true if `bytes` more would leave an eighth of the budget free below the level at which eviction
-// begins. That margin is for other requests, because a body with a reservation is never evicted.
+// Returns true if memory use can grow by `bytes` and still stay below the eviction level by a margin of one
+// eighth of the budget. The margin protects other requests: a body with a reservation is never evicted, so
+// they would be evicted instead.
 bool has_spare_room(const Budget& budget, std::size_t bytes) {
     return !budget.above(Budget::Level::kEviction, static_cast<std::size_t>(budget.bytes_max()) / 8 + bytes);
 }

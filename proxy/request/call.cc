@@ -73,9 +73,9 @@ void Call::start() {
     protocol_ = request_->protocol(request_->cluster());
     history_.delivered = request_->sent ? 1 : 0;
 
-    // If an earlier call has already sent this request to a leader, count that as the first attempt.
-    // Otherwise, each new call would give the request another implicit retry (one that needs no
-    // [route.retry]).
+    // If an earlier call has already sent this request to a leader, count that as the first attempt. A
+    // request gets an "implicit" retry, one that needs no [route.retry], only after its first attempt. If the
+    // count restarted, each new call would give the request another implicit retry.
     if (request_->sent && hooks_ && hooks_->required_endpoint().has_value()) history_.attempts = 1;
 
     if (hooks_) held_until_ = hooks_->hold_until();
@@ -120,9 +120,9 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     StreamOptions options;
     options.client = request_->downstream.get();
 
-    // A connection from another member of the leadership group carries the requests of many clients. Treat
-    // each request as its client's last, so that no upstream connection passes from one client to the next. A
-    // pinned connection is the exception, because it serves a single client.
+    // A connection from another member of the leadership group carries the requests of many clients. Set
+    // last_of_client for each of those requests, so that the upstream connection of one client is not
+    // reserved for the next client. A pinned connection is the exception, because it serves a single client.
     options.last_of_client = !request_->head().keep_alive || (context.from_member && context.pin_id == 0);
     options.connect_timeout = cluster.connect_timeout;
     options.read_timeout = request_->read_timeout(cluster);
@@ -130,9 +130,10 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
 
     options.sent_once = request_->no_implicit_retry() || !request_->retryable();
 
-    // If the request could not be resent, avoid connections that the upstream may be about to close as idle.
-    // Apart from requests with no_implicit_retry(), do so only for a local endpoint, where a new connection
-    // is cheap. A pinned client is exempt, because it would lose the login on its old connection.
+    // Avoid connections that the upstream may be about to close as idle, if the request could not be resent
+    // after such a close. This always applies if no_implicit_retry() is true. For other requests, it applies
+    // only to a local endpoint, where a new connection is cheap. A pinned client is exempt, because it would
+    // lose the login on its old connection.
     const bool avoids_idle_close =
         request_->no_implicit_retry() || (endpoint.local && (options.sent_once || !fits_retry_buffer()));
     if (avoids_idle_close && context.pin_id == 0 && endpoint.may_connect())
@@ -218,9 +219,9 @@ bool Call::abort_if_revoked() {
 void Call::on_leader_change(const LeaderChange& change) {
     if (!hooks_) return;
 
-    // An ordinary response that has begun is left to complete or fail on its own. The call counts as waiting
-    // for the endpoint only before the response begins, or if the response is a tunnel, an event stream or
-    // gRPC.
+    // Tell the hooks whether the call still waits for its endpoint. It does until the response begins, and
+    // for the whole duration of a tunnel, an event stream or a gRPC call. Any other response that has begun
+    // is left to complete or fail on its own.
     const bool waits = !responded() || response_ == Response::kTunnel ||
                        response_ == Response::kEventStream || request_->context.grpc;
     const StreamKind kind = stream_kind();
@@ -275,8 +276,9 @@ const Endpoint* Call::endpoint() const {
 void Call::wait_for(Admission why) {
     const Instant now = worker_.loop().now();
 
-    // A request that is within its `hold` time has waited for an endpoint. Many such requests are released at
-    // once when an endpoint returns, so let them wait again at max_requests instead of rejecting them.
+    // If the request's `hold` time is running, the request has already waited for an endpoint. Many such
+    // requests are released at once when an endpoint returns, and together they may exceed max_requests. In
+    // that case, queue them again instead of rejecting them.
     const bool held = within_hold();
     if (why == Admission::kRequestsBusy && !held) {
         cluster_->metrics().overflow_requests->add();
@@ -385,9 +387,9 @@ void Call::stop_work(bool failed) {
     request_->body.start_discarding();
 }
 
-// A timeout counts against the endpoint only if the endpoint had the whole request, and at least half of the
-// route's timeout to respond. The endpoint is not to blame for a slow client, a short deadline or a wait in
-// Outrider's queue.
+// A timeout counts against the endpoint only if the endpoint has received the whole request, and has had at
+// least half of the route's timeout to respond. The endpoint is not to blame for a slow client, a short
+// deadline or a wait in Outrider's queue.
 void Call::expire() {
     if (attempt_.late()) return;
     uv::Loop& loop = worker_.loop();

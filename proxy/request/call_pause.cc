@@ -33,9 +33,9 @@ bool Call::on_pause_stage(const PauseStage& stage) {
     const StreamKind kind = stream_kind();
     const bool safe = is_safe();
 
-    // A safe request with a streamed result, such as a gRPC stream, gets as much time to finish as a
-    // download. After that it is ended, because it may be an endless watch that would keep the service from
-    // exiting.
+    // A safe request with a streamed result, such as a gRPC stream, gets as much time to finish as a download
+    // does. After that time, the stream is ended, because it may be an endless watch that would keep the
+    // service from exiting.
     const bool safe_stream = safe && kind == StreamKind::kStreamedResult;
     if (safe_stream && stage.awaits_downloads) return true;
     if (safe && !stage.holds_all) return false;

@@ -16,9 +16,9 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     resend_or_fail(failure, classify_failure(failure));
 }
 
-// Returns true if the call should give up on a busy server, one that has accepted the connection but has not
-// sent its HTTP/2 SETTINGS. Each further server gets more time than the previous one, because all servers may
-// be too busy to respond within connect_timeout.
+// Returns true if the call should give up on a busy server and try another one. A server is "busy" if it has
+// accepted the connection but has not sent its HTTP/2 SETTINGS. The call waits longer for each further
+// server, because all servers may be too busy to respond within connect_timeout.
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < filters::kBusyServersMax &&

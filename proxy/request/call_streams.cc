@@ -18,8 +18,8 @@ constexpr std::size_t kOwnFieldsMax = 512;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
-// Such a Host header refers to this sidecar. A public server would not recognize it, so authority_for()
-// replaces it with the server's own name.
+// A Host header that is "localhost" or an IP address refers to this sidecar. A public server would not
+// recognize that name, so authority_for() replaces it with the server's own name.
 bool is_localhost_or_ip(std::string_view authority) {
     const std::string_view host = authority.substr(0, authority.find(':'));
     return host.starts_with('[') || host.find_first_not_of("0123456789.") == std::string_view::npos ||
@@ -73,8 +73,9 @@ void Call::attempt_ready() {
     }
 }
 
-// Keeps the body for a resend, in case the endpoint turns out to be another service's sidecar and rejects the
-// request (base/http/service_field.h). That can happen only on a new connection.
+// Keeps the body so that the request can be resent. The endpoint may turn out to be another service's
+// sidecar, which rejects the request (base/http/service_field.h). Such a rejection can happen only on a new
+// connection.
 //
 // Returns true if the body may be too large to keep. The attempt then sends only the start of the body, until
 // the endpoint confirms with a 102 response (the "go-ahead") that it accepts the request.
@@ -260,9 +261,9 @@ void Call::begin_tunnel(http::ResponseHead& head) {
 // A service may respond to an upload first and read it afterward. Returns true if the upload continues.
 bool Call::attempt_early_end(std::span<const http::Field> trailers) {
     if (upload_ == Upload::kEndsWithResponse) return false;
-    // If the sink declines the early end, the upload can still continue if the whole request body has already
-    // arrived. The sink then gets on_end() after the upload, but without the response's trailers, so this
-    // works only for a response that has none.
+    // The sink may decline to end the response early. The upload can then continue only if the whole request
+    // body has already arrived. In that case, the sink gets on_end() after the upload. That call carries no
+    // trailers, so the response must not have any.
     const bool goes_on = sink().on_early_end(trailers) || (request_->body.complete() && trailers.empty());
     if (goes_on) upload_ = Upload::kOutlivesResponse;
     return goes_on;
@@ -327,8 +328,9 @@ void Call::end_stream() {
 // If a reload has removed the client from the route's `callers`, fails that client's upload or stream and
 // returns true. `response_flows` is true once the response has begun.
 //
-// A complete request that is waiting for its response continues, because a 403 would wrongly suggest that it
-// was not executed. So does a complete request with `runs_to_completion`.
+// Two kinds of complete request are allowed to continue. One is a request that is waiting for its response,
+// because a 403 would wrongly suggest that it was not executed. The other is a request for which
+// runs_to_completion() is true.
 bool Call::end_if_caller_removed(bool response_flows) {
     if (request_->configuration == worker_.snapshot()) [[likely]]
         return false;

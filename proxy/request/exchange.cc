@@ -233,8 +233,8 @@ void Exchange::route_request() {
     response_->start();
 }
 
-// This may be called twice. A request that switches branches in a LeaderLayer passes through the filters
-// again, and gets a new time limit.
+// This may be called twice. The LeaderLayer may switch a request between the local service and forwarding to
+// the leader. The request then passes through the filters again, and gets a new time limit.
 void Exchange::on_filters_passed() {
     delivery_.filters_passed = true;
     arm_timeout();
@@ -388,8 +388,8 @@ bool Exchange::waits_to_be_sent() const {
            client_->request_bytes() == 0 && !client_->response_started();
 }
 
-// Sets the request's deadline. Even a request without a total time limit waits at most the route's timeout
-// before it is sent.
+// Sets the request's deadline. While the request waits to be sent, the route's timeout limits that wait, even
+// if the request has no total time limit.
 void Exchange::arm_timeout() {
     uv::Loop& loop = worker_.loop();
     std::optional<Duration> left = request_->time_left(loop.now());
@@ -418,9 +418,9 @@ void Exchange::on_request_deadline() {
 }
 
 Exchange::Holding Exchange::holding() const {
-    // Do not count a body that has a reservation in the BodyQueue, which already limits its size and time. If
-    // it counted, the time that it has waited in that queue would add to its cost, and each body would be
-    // evicted as soon as its turn came.
+    // Do not count a body that has a reservation in the BodyQueue, because the queue already limits the
+    // body's size and upload time. A request's eviction cost grows with time, including the time spent
+    // waiting in that queue. If the body counted, it would therefore be evicted as soon as its turn came.
     const bool is_reserved = request_->body_reservation.bytes != 0;
 
     // A request with an idempotency key continues without its client, so evicting it would not free its

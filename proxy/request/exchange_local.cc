@@ -12,8 +12,9 @@ namespace outrider::proxy {
 
 namespace {
 
-// A connection is drained up to this long before the service's outage makes /ready fail. The main thread
-// learns of an outage from a failed request, so the request always fails slightly earlier than /ready.
+// When the service is down, a client's connection is drained up to this long before /ready starts to fail.
+// The margin is needed because the main thread learns of an outage from a failed request. That request
+// therefore always fails slightly before /ready does.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 
 // Even a healthy service can miss a deadline shorter than this, so such a timeout counts against the caller.
@@ -28,8 +29,9 @@ Failure counted_failure(Failure failure, const Request& request) {
 }  // namespace
 
 // Drains the client's connection while the service is down, so that the client reconnects to another replica.
-// Without a sidecar, the connection would have closed when the service stopped; a load balancer does not
-// close it. Call this for a failed or canceled request, if possible before the response headers are sent.
+// Without a sidecar, the connection would have closed when the service stopped. With a sidecar, it stays
+// open, and a load balancer does not close it either. Call this for a failed or canceled request, if possible
+// before the response headers are sent.
 void Exchange::drain_if_application_is_down() {
     if (worker_.loop().now() + kReadinessLag >= worker_.application_fails_at()) request_->downstream->drain();
 }

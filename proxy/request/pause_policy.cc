@@ -79,14 +79,15 @@ void Pause::end_by(Instant deadline) {
     deadline_ = std::min(deadline_, deadline);
 }
 
-// Subscriptions end at once. Streamed results (stream_kind.h) get a quarter of the timeout to finish, because
-// the pause fails if requests are still in flight after half of the timeout.
+// Returns which streams the pause ends at this time (stream_kind.h defines the kinds). Subscriptions are
+// ended at once. Streamed results get a quarter of the timeout to finish. They cannot get much longer,
+// because the pause fails if requests are still in flight after half of the timeout.
 StreamKind Pause::streams_to_end(Instant now) const {
     return now - began_ >= timeout_ / 4 ? StreamKind::kStreamedResult : StreamKind::kSubscription;
 }
 
-// kSafeRequestGrace and kDownloadGrace shrink with a short timeout, so that both fit into the first half of
-// it.
+// If the timeout is short, the grace periods for safe requests and for downloads are shortened, so that both
+// fit into the first half of the timeout.
 PauseStage Pause::stage(Instant now) const {
     const bool holds_all = holds_all_since_.has_value();
     const bool recalls = holds_all && now - *holds_all_since_ >= std::min(kSafeRequestGrace, timeout_ / 8);

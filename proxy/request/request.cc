@@ -167,10 +167,13 @@ void Request::count() {
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_duplicate);
 }
 
-// Only a credential in the client's own headers marks the user as not anonymous. Other values, such as a
-// certificate or a credential that the route adds, may be shared by many users, so they only change the
-// digest. The digest also includes the listener, because the clients of one listener may not be allowed to
-// see the responses of another.
+// Computes a digest that identifies the request's user, for deciding which requests may share a pipelined
+// connection.
+//
+// The user counts as anonymous unless the client's own headers contain a credential. Other values, such as a
+// certificate or a credential that the route adds, may be shared by many users. They change the digest, but
+// the user stays anonymous. The digest also includes the listener, because the clients of one listener may
+// not be allowed to see the responses of another.
 PipelineUser Request::pipeline_user() const {
     const std::uint64_t seed = configuration->shared->seed;
     PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};

@@ -77,9 +77,9 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
     sender.is_end_user =
         route_names_end_users ? end_user.has_value() : has_credential || !sender.cookies.empty();
 
-    // If only cookies, or nothing at all, identify the sender, add the client's address, because many
-    // anonymous users have identical cookies, such as consent=yes. Only the first address in the list is the
-    // client's; the rest belong to proxies.
+    // Many anonymous users have identical cookies, such as consent=yes. So if the sender is identified only
+    // by cookies, or not at all, add the client's address to the digest. Only the first address in the list
+    // is the client's; the rest belong to proxies.
     if (!sender.is_end_user || (!end_user && !has_credential)) {
         const std::string addresses = filters::claimed_address(context);
         sender.digest =

@@ -57,8 +57,9 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
     return out;
 }
 
-// Corrects Request::waits_for, which the layers and the call set. They cannot see when the client is what
-// holds the request up; only the client's stream shows that.
+// Returns what the request is waiting for. The layers and the call record this in Request::waits_for, but
+// they cannot see when the request is waiting for its client. This function checks the client's stream for
+// that case.
 WaitsFor what_request_waits_for(const Request& request) {
     const http::ServerStream* const client = request.body.client();
     if (client == nullptr || request.waits_for == WaitsFor::kStream) return request.waits_for;

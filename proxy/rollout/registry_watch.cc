@@ -33,8 +33,10 @@ RegistryWatch::RegistryWatch(client::Client& control, const rollout::Keys& keys,
 void RegistryWatch::on_update(const client::WatchUpdate& update) {
     for (const client::v3::Event& event : update.events) {
         auto& known = registrations_[event.kv().key()];
-        // Publish a pending "not ready" before this event replaces or deletes the registration. Otherwise,
-        // Discovery would take a drained replica for a lost one, which a cluster may keep using.
+        // If this registration has become "not ready" since the last publish(), publish that change before
+        // the event replaces or deletes the registration. Otherwise, Discovery would not learn that the
+        // replica has drained. It would consider the replica lost, and a cluster may keep using a lost
+        // replica.
         if (known && !known->ready && known.modified > published_) publish();
         if (event.type() != client::v3::Event::PUT) {
             registrations_.erase(event.kv().key());

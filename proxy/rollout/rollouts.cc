@@ -18,11 +18,11 @@ constexpr Duration kDeregisterTimeout = 500ms;
 // There is no notification when the sidecar becomes ready or a name resolves, so both are polled.
 constexpr Duration kFastPoll = 50ms;
 constexpr Duration kSlowPoll = 1s;
-// The watch is checked this often. Together with a lease renewal every 3.3 s, this keeps an idle sidecar
-// below one call to the control plane every three seconds.
+// The watch is checked this often. The lease is renewed every 3.3 s. With both kinds of call together, an
+// idle sidecar calls the control plane less than once every three seconds.
 constexpr Duration kWatchCheck = 37s;
-// Health should be observed on every slow poll. This is less than kSlowPoll, because a timer may fire a
-// little early.
+// The sidecar's health is observed at most this often, unless its readiness changes. The value is a little
+// less than kSlowPoll, so that every slow poll observes the health even if its timer fires slightly early.
 constexpr Duration kHealthEvery = 900ms;
 // The first health report waits this long. Otherwise, the transient alerts of a normal start would stay in
 // the report for 5 s.
@@ -97,8 +97,8 @@ void Rollouts::on_timeout(Instant now) {
     if (gossip_ != nullptr) announce(now);
     log_changes(condition.address);
     keep_seen(now, condition);
-    // Move the watch if the client has switched nodes. Lease renewals detect a stalled node within seconds,
-    // long before the watch's own check.
+    // If the control-plane client has switched to another node, restart the watch on that node. The client's
+    // lease renewals detect a stalled node within seconds, long before the watch's own check would.
     if (watch_ && watch_->streaming() && watch_->endpoint() != control_.picker().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
 
@@ -377,8 +377,9 @@ void Rollouts::close(std::function<void()> done) {
     refresh();
 }
 
-// Other sidecars must see "not ready" before the keys are deleted. During a rollout, the keys stay until the
-// lease expires, because they tell `ctl` that this sidecar has drained rather than crashed.
+// Deletes this sidecar's keys from the control plane, by releasing their lease. Other sidecars must see "not
+// ready" first, so this waits for any write in flight. During a rollout, the keys instead stay until the
+// lease expires, because they tell `outrider ctl` that this sidecar has drained rather than crashed.
 void Rollouts::deregister() {
     if (!connected()) {
         finish();

@@ -81,8 +81,9 @@ class RedirectWalk {
 
     // Returns true if the redirect sends the client away from these routes, so that it cannot be part of a
     // loop. A change of scheme alone does not prove that: behind a load balancer that terminates TLS, a
-    // redirect to https comes back to the same plain listener. It counts only if the route matches on a
-    // header, or if the listeners' TLS settings show that the next request arrives elsewhere.
+    // redirect to https comes back to the same plain listener. A change of scheme therefore counts only if
+    // the route matches on a header, or if the listeners' TLS settings show that the next request arrives
+    // elsewhere.
     bool leaves(const config::RouteSettings& route) const {
         const config::RedirectSettings& to = *route.redirect;
         if (!to.host.empty() && (to.host != host_name(to) || !hosts_.contains(to.host))) return true;
@@ -137,8 +138,9 @@ GuardedSettings guarded_by(const std::string& group, const config::Settings& set
     return out;
 }
 
-// Returns the groups that, in `after`, get the requests of a route that was unguarded in `before`. If the
-// search takes too long, returns all groups.
+// Finds the requests that an unguarded route handles in `before`, and that a guarded route handles in
+// `after`. Returns the leadership groups of those guarded routes. If the search takes too long, returns all
+// groups.
 std::set<std::string> inheriting_groups(const config::Settings& before, const config::Settings& after) {
     std::set<std::string> out;
     std::size_t work = 0;

@@ -16,7 +16,8 @@ constexpr Duration kWatchInterval = std::chrono::seconds(1);
 // A refused connection costs little, and frequent probes notice the end of a short restart promptly.
 constexpr Duration kQuickWatchInterval = std::chrono::milliseconds(100);
 
-// Returns the clusters on which readiness depends. The cluster of `run --to` is included even if it is not
+// Returns the clusters on which readiness depends: the local clusters that requests can reach. Without a
+// config file, the only cluster is the one from `outrider run --to`, and it is included even if it is not
 // local.
 std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot, bool has_file) {
     const config::Settings& settings = snapshot.settings;
@@ -105,8 +106,9 @@ bool ApplicationWatch::is_dead() const {
     return !clusters_.empty() && std::ranges::all_of(clusters_, dead);
 }
 
-// Tests whether the service speaks plain HTTP. In a pod, `outrider inject` may have guessed the port. If any
-// open port made the pod ready, a wrong guess would let Kubernetes replace all working pods.
+// Tests whether the service speaks plain HTTP. In a pod, `outrider inject` may have guessed the service's
+// port, and that port may speak another protocol. If an open port were enough to make the pod ready,
+// Kubernetes would replace all working pods with pods that cannot serve requests.
 void ApplicationWatch::probe_protocols() {
     if (check_path_.empty()) return;
     auto before = std::exchange(protocol_probes_, {});

@@ -62,8 +62,9 @@ std::int64_t DescriptorBudget::sockets_max() const {
     return static_cast<std::int64_t>(std::min<std::uint64_t>(left, INT32_MAX));
 }
 
-// Idle upstream connections that are reserved for one client (ReservedIdle) may use half of the descriptors
-// that the client connections leave over.
+// Returns how many idle upstream connections each worker may keep reserved for individual clients
+// (ReservedIdle). Together, these connections may use half of the descriptors that are not needed for client
+// connections.
 std::size_t DescriptorBudget::reserved_idle_max(std::int64_t clients_max, unsigned workers) const {
     if (open_files_.all == 0) return SIZE_MAX;
     const std::uint64_t taken = set_aside_ + static_cast<std::uint64_t>(clients_max);

@@ -45,7 +45,8 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
         if (phase_ != Phase::kHandover) return;
         loop_.cancel(successor_deadline_);
 
-        // The time spent on the handover is deducted from the delay first, and then from the timeout.
+        // The handover should not make the drain longer. Deduct the time that it took from the delay. If the
+        // delay cannot be shortened enough, deduct the remainder from the timeout.
         const Duration spent =
             leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
         const Duration delay = std::max(planned_delay - spent, delay_min);

@@ -26,9 +26,9 @@ Evictor::Evictor(uv::Loop& loop, IdleEvictions& idle_evictions, std::function<Ca
 }
 
 void Evictor::make_room() {
-    // A search visits every connection and stream, so it is expensive. Each search therefore frees
-    // `batch_bytes` more than necessary. An unsuccessful search is repeated only after a pause, or once
-    // memory use has grown by half that amount.
+    // A search for requests to evict visits every connection and stream, so it is expensive. Each search
+    // therefore frees `batch_bytes` more than necessary. If a search has not freed enough, it is repeated
+    // only after a pause, or once memory use has grown by half of `batch_bytes`.
     const Budget& budget = loop_.budget();
     const std::int64_t batch_bytes = budget.bytes_max() / 32;
     if (scheduled() && held_bytes(budget) - bytes_at_pause_ < batch_bytes / 2) return;
@@ -36,14 +36,15 @@ void Evictor::make_room() {
     const Candidates candidates = rank();
     std::optional<double> peer_cost = highest_cost_of_peers();
 
-    // Another worker may not get CPU time for a while. If memory is urgently needed and this worker holds
-    // most of its share, it evicts without waiting for the others.
+    // Normally, this worker leaves the eviction to another worker whose requests cost much more. But that
+    // worker may not get CPU time for a while. So if memory is urgently needed, and this worker uses most of
+    // its share of the budget, set `peer_cost` to 0. This worker then evicts regardless of the others.
     const bool holds_most = 4 * static_cast<std::size_t>(held_bytes(budget)) > 3 * budget.worker_share();
     const bool is_urgent = budget.free_bytes() < budget.bytes_max() / 8 + batch_bytes;
     if (holds_most && is_urgent) peer_cost = 0;
 
-    // A `peer_cost` of 0 lets this worker evict regardless of the others. Once the budget is exceeded, do not
-    // wait for a worker that has not reported its costs.
+    // `peer_cost` is empty if another worker has not reported its costs recently. Once the budget is
+    // exceeded, do not wait for that report.
     if (!peer_cost && budget.free_bytes() < 0) peer_cost = 0;
 
     const bool is_overfull = budget.free_bytes() < 0;
@@ -55,9 +56,9 @@ void Evictor::make_room() {
     }
     highest_cost_ = next != candidates.end() ? next->cost() : 0;
 
-    // If the budget was exceeded, input is probably still arriving, and needs free memory until the next
-    // measurement. Keep evicting until a quarter of the budget is free, but only requests that have unread
-    // input.
+    // If the budget was exceeded, more input is probably still arriving. That input needs room until memory
+    // use is measured again. So keep evicting until a quarter of the budget is free, but evict only requests
+    // that have unread input.
     if (is_overfull && next != candidates.begin()) {
         for (; next != candidates.end() && budget.free_bytes() < budget.bytes_max() / 4; ++next) {
             if (next->has_unread_input) evict(*next);

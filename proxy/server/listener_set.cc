@@ -64,8 +64,9 @@ bool ListenerSet::owns(const uv::SocketAddress& address) const {
            });
 }
 
-// Returns the address to bind. A wildcard address switches to the IP family that clients can use, unless
-// another listener shares its port.
+// Returns the address to bind. A wildcard address may be replaced so that clients can connect: 0.0.0.0
+// becomes [::] for the Service port of an IPv6 pod, and [::] becomes 0.0.0.0 on a machine without IPv6. The
+// address stays unchanged if it matches an inherited socket, or if another listener has the same port.
 Result<uv::SocketAddress> ListenerSet::address_of(const config::ListenerSettings& settings,
                                                   const Wanted& wanted) const {
     const std::uint16_t port = settings.listen.port;

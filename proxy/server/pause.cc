@@ -152,8 +152,9 @@ void Pauses::log_state() const {
     }
 }
 
-// Asks each worker how many upstream calls the pause must still wait for. Once a cluster holds all requests,
-// it starts no new calls, so a count of 0 stays true while the other workers respond.
+// Asks each worker how many upstream calls the pause must still wait for. The workers respond at different
+// times, but adding up their counts is safe. Once a cluster holds all requests, it starts no new calls, so a
+// worker that has reported 0 stays at 0.
 void Pauses::ask_workers() {
     workers_asked_ = workers_.size();
     awaited_ = 0;

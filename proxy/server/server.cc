@@ -180,17 +180,18 @@ void Server::announce_start() const {
     log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, worker_count(),
              worker_count() == 1 ? "" : "s", admin_->address_text());
     warn_of_unused_sockets();
-    // Systemd units that are ordered after this one only need open ports. They must not wait for /ready,
-    // which may depend on them.
+    // Notify systemd now, without waiting for /ready to succeed. The units that start after this one need
+    // only open ports. Waiting could deadlock, because /ready may depend on those units.
     uv::notify_service_manager("READY=1");
 }
 
-// Starts accepting connections. Normally, clients arrive only after /ready succeeds, but those that are
-// queued on an inherited socket have not waited for it. In that case, wait for the key stores first.
-// Otherwise, requests with an idempotency key would get 503 while the workers are still connecting.
+// Starts accepting connections. Normally, clients arrive only after /ready succeeds, and by then the workers
+// have tried to connect to the key stores. On an inherited socket, clients may be queued earlier, so wait for
+// the key stores before accepting them. Otherwise, requests with an idempotency key would get 503 while the
+// workers are still connecting.
 void Server::begin_accepting() {
-    // Also wait if this process runs the service as a child (notify_wrapper_), because a hosting platform
-    // does not check /ready either.
+    // Also wait if this process runs the service as a child, which is when notify_wrapper_ is set. The
+    // hosting platforms that start Outrider this way send clients without checking /ready.
     const bool waits_for_stores = listeners_.uses_inherited_socket() || notify_wrapper_;
     if (!waits_for_stores || (!draining() && stores_settled())) {
         listeners_.accept();
@@ -543,8 +544,9 @@ void Server::end_streams() {
         worker->end_streams();
 }
 
-// Check the sockets before the connections. A worker counts its last connections before it reports a socket
-// as closed, so this order cannot miss one.
+// Check whether the workers are still accepting before counting their connections. A worker counts its last
+// accepted connections before it reports that its listening socket is closed, so this order cannot miss a
+// connection.
 Drain::Load Server::remaining_load() const {
     const bool accepting =
         std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });

@@ -9,8 +9,9 @@
 namespace outrider::proxy {
 
 namespace {
-// Reports a key store that has not worked yet. This keeps the sidecar unready, so that a rolling update with
-// a wrong password does not replace the working pods. Readiness::Facts::store says for how long.
+// Reports a key store that has not worked yet. This keeps a starting sidecar unready, so that a rolling
+// update with a wrong password does not replace the working pods. If the store has refused the sidecar, the
+// sidecar stays unready until the store works. Otherwise, it waits at most Readiness::kStoreWaitMax.
 void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -66,8 +67,9 @@ Readiness::Facts Server::readiness_facts() const {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }
 
-    // A cold standby is ready before its program has ever run, so a wrong protocol must also affect readiness
-    // after startup.
+    // The service's protocol can be tested only while the service runs. A cold standby starts its program
+    // only when it becomes the leader, which may be long after the sidecar's startup. A wrong protocol
+    // therefore makes the sidecar unready at any time, not only during startup.
     facts.wrong_protocol = application_->wrong_protocol();
 
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {

@@ -71,8 +71,8 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
            "start them with the new file";
 }
 
-// Finds the routes that would no longer find their idempotency keys. It maps each store's name to a
-// description of its first such route.
+// Finds the routes that would lose access to their stored idempotency keys under `next`. The result maps the
+// name of each affected store to a description of the first such route that uses the store.
 std::map<std::string, std::string> key_losses(const config::Settings& now, const config::Settings& next) {
     std::map<std::string, std::string> out;
     if (now.stores.empty() || now.routes == next.routes) return out;
@@ -186,7 +186,8 @@ std::vector<std::string> Server::pending_restart() const {
 // Returns the error of the first part of the running sidecar that cannot switch to `next`.
 Result<void> Server::check_parts(const config::Settings& next) const {
     if (std::string why = leadership_differs(started_with_, next); !why.empty()) return Error{std::move(why)};
-    // Gossip starts only with the process, so the clusters that use it would never get endpoints.
+    // Gossip can be started only when the process starts. If a reload added it, the clusters that discover
+    // their endpoints through gossip would never get any.
     if (next.gossip && !started_with_.gossip)
         return Error{"gossip: a running sidecar cannot add [gossip]; restart it"};
     if (!rollouts_ && config::uses_registry(next))
@@ -196,7 +197,8 @@ Result<void> Server::check_parts(const config::Settings& next) const {
         if (const auto identity = uv::read_identity(*next.tls); !identity)
             return identity.error().with_context("tls");
     }
-    // Reject a config that would make the sidecar unready, because a rollout would do that to all replicas.
+    // Reject a config that would make the sidecar unready, because a rollout of that config would make all
+    // replicas unready.
     if (std::string why = pod_problem(pod_, next);
         !why.empty() && pod_problem(pod_, snapshot_->settings).empty())
         return Error{std::move(why)};

@@ -83,7 +83,8 @@ class RoutingDigest {
 
 class DigestReader {
   public:
-    // Kubernetes replaces a ConfigMap's file without a reload, so the file on disk is also read.
+    // Also reads the config file on disk, which may differ from the loaded one: Kubernetes replaces a
+    // ConfigMap's file without triggering a reload.
     rollout::FileDigests read(const config::ParsedFile& own, const rollout::Version& served) {
         rollout::FileDigests out;
         out.loaded = loaded_.of(own.text);

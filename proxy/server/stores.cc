@@ -90,11 +90,13 @@ Result<void> Stores::Entry::read_passwords() {
     const StorePassword own = password_of_url(settings);
     const config::StoreLogin login = newest->login.value_or(*own.login);
 
-    // A login is a user, host and database. The file's login may differ from the one in `url` from the start,
-    // for example when `url` names a connection pooler, so accept the first login that the file has.
+    // A "login" is a user, a host and a database. The password file may hold a whole URL, and so a login of
+    // its own. That login may legitimately differ from the one in `url`, for example when `url` names a
+    // connection pooler. So the first login that is read from the file is accepted, and does not count as a
+    // change.
     //
-    // The exception is a `url` with a password and a different user than the file. That means that the Secret
-    // changed while the pod was starting, so the file's login counts as changed.
+    // There is one exception: `url` has a password, and the file names a different user. In that case, the
+    // Secret has changed while the pod was starting, so the file's login counts as changed.
     if (!first_login) {
         const bool has_other_user = !login.user.empty() && login.user != own.login->user;
         first_login = has_other_user && !own.text.empty() ? own.login : login;
@@ -119,7 +121,7 @@ Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) con
                          "is closed"};
         }
         // Mention max_memory if it has changed. Its default depends on the other stores, so it can change
-        // although this store's table has not.
+        // even though nobody has edited this store's settings.
         const Bytes before = it->second.settings.max_memory;
         const std::string which = before == settings.max_memory
                                       ? ""

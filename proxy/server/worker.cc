@@ -27,8 +27,8 @@ namespace outrider::proxy {
 namespace {
 // A search for a connection to close samples this many connections of each listener.
 constexpr unsigned kEvictionCandidates = 256;
-// A thorough search samples this many. A small sample may hold only recently used connections, which a load
-// balancer is about to use again.
+// A thorough search samples this many connections. The smaller sample may contain only recently used
+// connections, which a load balancer is about to use again.
 constexpr unsigned kThoroughEvictionCandidates = 1024;
 // A connection must be idle this long before it is closed to make room. If it has only just become idle, its
 // next request may be in transit.
@@ -154,8 +154,9 @@ class Worker::Listener final : public http2::ServerHandler {
             if (acceptor_ == nullptr) close_idle_connections();
         });
     }
-    // Closes the idle HTTP/1.1 connections, which have no GOAWAY to tell the client to leave. If they stayed
-    // open, each connection in a caller's pool would fail one request.
+    // Closes the idle HTTP/1.1 connections. Unlike HTTP/2 with its GOAWAY, HTTP/1.1 cannot tell an idle
+    // client to leave. If the connections stayed open, a caller would send one failing request on each
+    // connection in its pool.
     void close_idle_connections() {
         for (http::AcceptedConnection& connection : connections_) {
             const Downstream* const client = downstream_of(connection);
@@ -381,8 +382,8 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
     layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
     if (route.to_leader == nullptr) return layer;
     layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader, nullptr)));
-    // A slow upload is buffered before it takes a LeaseGuard. Holding the guard during the upload would delay
-    // a handover.
+    // The BufferLayer goes outside the LeaderLayer, so that the body is buffered before the request takes a
+    // LeaseGuard. A handover waits for all LeaseGuards, so holding one during a slow upload would delay it.
     return buffers ? Ref<Layer>(new BufferLayer(std::move(layer))) : layer;
 }
 
@@ -514,9 +515,10 @@ bool Worker::close_stalled_connection() {
     return true;
 }
 
-// Returns true if the minimum transfer rates must be enforced on slow clients. Idle connections do not count,
-// because they can be closed to admit a new client. Each worker compares its busy connections with an equal
-// share of max_connections.
+// Returns true if connections are scarce, in which case slow clients must meet the minimum transfer rates.
+// They are scarce during a shortage in the budget, or if more than half of max_connections are busy. A worker
+// estimates that total by multiplying its own busy connections by the number of workers. Idle connections do
+// not count, because they can be closed to admit a new client.
 bool Worker::connections_scarce() {
     if (budget().in_shortage(loop_.now())) return true;
     const std::int64_t half = placement_.max.load(std::memory_order_relaxed) / 2;
@@ -540,8 +542,8 @@ std::optional<Duration> Worker::idle_limit_for_descriptors() const {
     const std::int64_t all = placement_.budget.sockets_max.load(std::memory_order_relaxed);
     const std::int64_t clients = placement_.budget.client_connections.load(std::memory_order_relaxed);
 
-    // Closing the last few client connections would free almost no descriptors, and would let one client with
-    // many HTTP/2 streams disconnect all other clients.
+    // If only a few client connections are open, keep them. Closing them would free almost no descriptors. It
+    // would also let one client disconnect all others, by using up the descriptors with many HTTP/2 streams.
     if (clients <= all / 16) return std::nullopt;
 
     std::int64_t upstream = 0;
@@ -608,9 +610,9 @@ void Worker::on_accept(Listener& listener, int fd) {
     }
 }
 
-// Handles a new connection above max_connections when this worker has no idle connection to close. It passes
-// the connection from worker to worker until one can close an idle connection. `acceptor` is the worker that
-// began the round. Only when the round is over is a stalled upload aborted instead.
+// Handles a new connection above max_connections when this worker has no idle connection to close. The new
+// connection is passed from worker to worker until one of them can close an idle connection. `acceptor` is
+// the worker that accepted it. If no worker has an idle connection, a stalled upload is aborted instead.
 void Worker::place_at_limit(const std::string& name, int fd, std::size_t acceptor) {
     const std::size_t count = placement_.open.size();
     const std::size_t next = (index_ + 1) % count;

@@ -4,9 +4,9 @@
 namespace outrider::proxy {
 
 namespace {
-// After a failed pause, a cluster keeps rejecting requests for this long. Rejecting only the held requests
-// would miss those that are queued behind a held batch, because they reach the cluster only at the end of the
-// loop iteration.
+// After a failed pause, a cluster rejects its held requests, and keeps rejecting new requests for this long.
+// The extra time catches the requests that are queued behind a held batch. They reach the cluster only at the
+// end of the loop iteration, after the held requests have been rejected.
 constexpr Duration kRefusalTime = std::chrono::milliseconds(10);
 }  // namespace
 

@@ -19,9 +19,9 @@ bool uses(const config::RouteSettings& route, const config::ClusterSettings& clu
 // waits in that sidecar, plus the read timeouts of all its attempts. Duration::max() means no limit.
 Duration silence_max(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
     if (cluster.read_timeout == Duration(0)) return Duration::max();
-    // The route's timeout limits the wait, but never assume less than the default timeout. A timeout of 0
-    // means "unlimited", and gives no usable bound. A short timeout needs no tight bound here, because it
-    // ends the request by itself.
+    // The route's timeout limits how long the request waits in the leader's sidecar. Use the default timeout
+    // instead if that is larger. This covers a timeout of 0, which means "unlimited" and gives no usable
+    // bound. It does no harm with a short timeout, because that timeout ends the request anyway.
     const Duration wait = std::max(route.timeout_or_default(), route.default_timeout);
     return wait + cluster.read_timeout_or_default() * route.retry.value_or(config::RetrySettings{}).attempts;
 }

@@ -37,9 +37,9 @@ void Reads::on_applied(std::string_view text, const std::string& group, leadersh
 
     const std::lock_guard lock(mutex_);
     const Instant now = uv::read_boot_clock();
-    // The service has lost writes if it reports a position behind one that it had reported before. `floor`
-    // may date from an earlier term of leadership, so also compare with the highest position of the current
-    // term.
+    // The service has lost writes if it reports a position behind one that it had reported before. `floor` is
+    // the highest position that was known when the request was sent. A new term of leadership may have begun
+    // since then, so the position must also be behind the highest position of the current term.
     if (!lost_writes_ && is_behind(*applied, floor) && is_behind(*applied, reported_.highest)) {
         if (request == ResponseTo::kWrite || now >= loss_alert_until_) {
             reported_.fell_to = applied;

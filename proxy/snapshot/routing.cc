@@ -47,9 +47,9 @@ bool matches_apart_from_path(const config::MatchSettings& match, const http::Req
     });
 }
 
-// Collects the settings of a route that depend on the path. `segment` is 0 for a key that is not taken from
-// the path. The cluster's hash_key is left out: every endpoint can serve every key, so misreading that key
-// does no harm.
+// Collects the settings of a route that depend on the path. For a shard key that is not taken from the path,
+// the segment number is 0. The cluster's hash_key is left out, even if it is taken from the path: every
+// endpoint can serve every hash key, so misreading that key does no harm.
 filters::PathRoute path_route(const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
     filters::PathRoute out{.path = s.match.path, .prefix = s.match.path_prefix};
@@ -116,9 +116,10 @@ struct SpellingSearch {
     RouteChoice choose() const {
         const std::uint32_t taken = first_guard(kAnySpelling);
         if (taken == own) return {.route = &listener.routes[own]};
-        // It is unknown which route the service would consider a match: it may ignore only letter case, only
-        // the trailing slash, or neither. The chosen route must have the guards of the matching route in each
-        // case.
+        // `taken` is the route that matches if both letter case and the trailing slash are ignored. The
+        // service may be stricter: it may ignore only letter case, only the trailing slash, or neither. Each
+        // of these three rules may select a different route, and `taken` must have the guards of all three
+        // routes.
         for (const std::uint32_t meant :
              {own, first_guard({.letter_case = true}), first_guard({.last_slash = true})}) {
             if (!keeps_guards(settings(meant), settings(taken), head.method_text()))
@@ -143,10 +144,10 @@ struct SpellingSearch {
         return std::min(own, listener.index.first(host_of(head), path, takes));
     }
 
-    // Returns true if the route `own` lists this exact path, in which case the route `guarded` does not take
-    // the request from it. Matching through a placeholder is not enough where `guarded` has a literal
-    // segment. For example, "/users/{id}" does not keep "/users/ADMIN" from a guarded route for
-    // "/users/admin".
+    // Returns true if the route `own` lists this exact path in its `path` setting. The route `guarded` then
+    // does not take the request away from `own`. A placeholder in `own` does not count as listing a segment
+    // that `guarded` spells out. For example, a request for "/users/ADMIN" goes to a guarded route for
+    // "/users/admin", even though its own route is "/users/{id}".
     bool own_names_path(std::uint32_t guarded) const {
         const std::string& pattern = settings(own).match.path;
         return !pattern.empty() && filters::reading_matches({.path = pattern}, path, decodings) &&

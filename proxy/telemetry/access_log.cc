@@ -33,9 +33,10 @@ constexpr std::uint64_t repeat(unsigned char byte) {
     return 0x0101010101010101u * byte;
 }
 
-// Defines the bytes that plain() rejects: those below kFirst, those above 0x7E, the backslash and kOther. A
-// bare value must escape both the space and '"'. Rejecting everything up to '"' covers both with one
-// comparison. That also rejects '!', which the slow path copies unchanged.
+// Defines the bytes that plain() rejects: those below kFirst, those above 0x7E, the backslash and kOther. In
+// an unquoted value (Style::kBare), both the space and '"' must be escaped. Rejecting every byte up to '"'
+// covers both with one comparison. That also rejects '!', which is harmless, because put_escaped_slowly()
+// copies it unchanged.
 template <Style style>
 struct SpecialBytes {
     static constexpr unsigned char kFirst = style == Style::kBare ? '"' + 1 : ' ';
@@ -53,7 +54,8 @@ constexpr bool plain(std::uint64_t w) {
     return (special & repeat(0x80)) == 0;
 }
 
-// Does the same for sixteen bytes, with a portable compiler vector type. Bytes above 0x7F are negative.
+// The overload below checks sixteen bytes at once, using a portable compiler vector type. The bytes are
+// signed, so those above 0x7F are negative, and the comparison with kFirst rejects them.
 using ByteVector [[gnu::vector_size(16)]] = signed char;
 template <Style style>
 bool plain(ByteVector v) {

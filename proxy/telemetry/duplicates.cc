@@ -18,8 +18,9 @@ namespace {
 // A request suggests polling if it follows this many identical ones in a row. A user may submit a form two or
 // three times, but rarely four.
 constexpr unsigned kSeriesMin = 3;
-// A series is a run of identical requests, which suggests polling. It tolerates gaps of this length, because
-// the requests of a slow poll are usually further apart than the TTL for duplicates.
+// A series is a run of identical requests, which suggests polling. Two requests of a series may be this far
+// apart. The limit is separate from the TTL for duplicates, because the requests of a slow poll are usually
+// further apart than that TTL.
 constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
 // Overlapping requests count as a double click only if they end within this time of each other. Long polls
 // from two browser tabs also overlap, but end further apart.
@@ -38,8 +39,8 @@ void add_cookie_names(std::set<std::string>& names, std::string_view cookies) {
     while (!cookies.empty() && names.size() < PathDuplicates::kNamesMax) {
         std::string_view value = trim_ows(take_until(cookies, ';'));
         const std::string_view name = take_until(value, '=');
-        // Skip a cookie without a name. Its value may end in base64 padding, and would then be mistaken for a
-        // name.
+        // Skip a cookie that has a value but no name. If such a value ends in base64 padding, as in
+        // "c2VjcmV0MQ==", the part before the first '=' would be mistaken for a name.
         if (is_showable_name(name) && !value.empty() && value != "=") names.emplace(name);
     }
 }
@@ -89,9 +90,9 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
 }
 
 bool PathDuplicates::is_polled() const {
-    // A path is polled if its series of identical requests account for its duplicates, even if it has many
-    // other writes. The shortest series has four requests, so it adds three to `duplicates` and one to
-    // `in_series`.
+    // A path is polled if series of identical requests can explain all its duplicates, even if the path also
+    // gets many other writes. The shortest series has four requests, which add three to `duplicates` and one
+    // to `in_series`. Each count in `in_series` therefore explains up to three (kSeriesMin) duplicates.
     if (in_series != 0 && kSeriesMin * in_series >= duplicates) return true;
     // Even if every user double-clicks, only half of the requests are duplicates, so a larger share means
     // polling. However, if there are only a few duplicates and some have an idempotency key, they are
@@ -166,8 +167,9 @@ std::optional<DuplicateObserver::Similar> DuplicateObserver::find_similar(const 
     const Similar earlier = similar_[index];
     if (!request.declined) similar_[index] = latest;
     if (earlier.content != latest.content || earlier.has_key != latest.has_key) return std::nullopt;
-    // Leave an identical request to find_equal(). Two workers may update its table and this one in opposite
-    // orders, so both requests could otherwise count as the duplicate.
+    // Leave an identical request to find_equal(). If two workers record identical requests at the same time,
+    // one request may come first in find_equal()'s table, and the other may come first in `similar_`. Without
+    // this check, each of the two requests could count as a duplicate of the other.
     if (earlier.whole == latest.whole) return std::nullopt;
     if (request.began > earlier.ended + request.ttl) return std::nullopt;
     if (is_anonymous && earlier.fields != latest.fields) return std::nullopt;

@@ -11,10 +11,11 @@ namespace {
 constexpr std::ptrdiff_t kPathWordBytesMax = 32;
 // A segment with more capital letters than this is probably a token, not a word.
 constexpr int kPathWordCapitalsMax = 4;
-// After kFoldedBytesMax, the buffer still has space for a word and an id.
+// The buffer must have room for one more word and one more id after its first kFoldedBytesMax bytes.
 static_assert(kFoldedBytesMax + 1 + kPathWordBytesMax + 1 + kFoldedId.size() <= sizeof(FoldedPathBuffer));
 
-// Every request's path is folded, so a table keeps the check for common bytes to a single lookup.
+// Marks the common bytes of a word. fold_ids() runs for every request, so these bytes are checked with a
+// single table lookup.
 constexpr std::array<bool, 256> kPlainWordBytes = [] {
     std::array<bool, 256> plain{};
     for (const char c : std::string_view("abcdefghijklmnopqrstuvwxyz-_.:"))

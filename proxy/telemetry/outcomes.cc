@@ -68,8 +68,9 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
 
     const std::lock_guard lock(cell.mutex);
     counter.add();
-    // `endings` is bounded and never emptied. Give Outrider's own errors a higher bound, so that a service
-    // with many different statuses cannot crowd them out.
+    // `endings` holds a limited number of kinds, and is never emptied. Outrider's own errors may use extra
+    // entries beyond the normal limit, so that they are still counted if a service has filled the map with
+    // many different statuses.
     const std::size_t kinds_max = ending.error ? 2 * kEndingsMax : kEndingsMax;
     if (cell.endings.size() < kinds_max || cell.endings.contains(ending)) ++cell.endings[ending];
     return outcome;

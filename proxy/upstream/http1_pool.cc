@@ -16,8 +16,9 @@ PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
 // use an eighth of the worker's budget. Further connections get a small buffer, so that unread responses stay
 // in the service (docs/explanations/limits.md).
 //
-// Idle connections count too, because a burst can fill all their buffers at once. Reacting only during the
-// burst would not work: shrinking a large buffer stalls requests, and so does replacing its connection.
+// Idle connections count too, because a burst can fill all their buffers at once. It would be too late to
+// limit the buffers once the burst has begun: both shrinking a large buffer and replacing its connection
+// stall requests.
 bool allows_large_buffer(const PoolContext& context) {
     constexpr std::size_t kBufferBytes = 2 * uv::TcpStream::kNearUpstreamBuffer;
     return context.sockets.large_buffers * kBufferBytes < context.loop.budget().worker_share() / 8;
@@ -84,7 +85,8 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
 
 PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* owner,
                                   Duration connect_timeout) {
-    // If there is no free slot, WorkerCluster::admit() has assumed that an idle connection can be evicted.
+    // If there is no free slot, WorkerCluster::admit() has admitted the request on the assumption that an
+    // idle connection can be evicted. Evict that connection now.
     if (!context_.has_slot()) evict_idle(*endpoint);
     auto* connection = new PooledConnection(context_.loop, *this, context_.response_limits, context_.scratch);
     connection->pool = this;
@@ -206,8 +208,9 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     const bool spare = client == nullptr || first_idle(endpoint, client) != nullptr;
     if (client == nullptr) ++shared_idle_;
 
-    // Connections with small buffers are used last. take_idle() may replace such a connection when it picks
-    // one, so using them first would make each burst open more connections with large buffers.
+    // Connections with small buffers are used last. When take_idle() picks such a connection, it may replace
+    // it with a new connection that has a large buffer. If small buffers were used first, each burst would
+    // open such new connections even though idle connections with large buffers are available.
     auto& candidates = client != nullptr ? client->idle : endpoint.http1.shared_idle;
     if (connection.has_small_receive_buffer()) {
         candidates.push_back(connection.link);

@@ -85,8 +85,9 @@ class Http2Upstream final : public http2::ClientConnection {
         }
     }
 
-    // A spare connection is idle and ready for the next request. It is left out of the socket budget. If it
-    // counted, the budget could be full and reject the very request that would use this connection.
+    // A spare connection is idle and ready for the next request. It does not count in the socket budget.
+    // Otherwise, spare connections could fill the budget, and a request that could use one of them would be
+    // rejected.
     void set_spare(bool spare) {
         loop().budget().add_sockets(int{spare_} - int{spare});
         spare_ = spare;
@@ -117,8 +118,9 @@ class Http2Upstream final : public http2::ClientConnection {
     }
 
     // A retired connection takes no new requests, but its last stream may run for hours, so it releases its
-    // slot now. A pinned connection keeps its slot until it closes. Its client can make it retire at any
-    // time, and could otherwise open any number of connections.
+    // slot now. A pinned connection is the exception, and keeps its slot until it closes. Its client can
+    // cause it to retire at any time. If that freed the slot, the client could open any number of
+    // connections.
     void on_retired() override {
         if (owner_) return;
         move_to(nullptr);

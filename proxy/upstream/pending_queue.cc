@@ -80,8 +80,9 @@ void PendingQueue::release() {
 }
 
 // Returns true if another waiter may start now. After an outage, only a few start at a time, and each
-// response lets more start (recovery.h). If this returns false, a timer tries again, because the next
-// response may take long, or only the limit per loop iteration was reached.
+// response lets more start (recovery.h). Before returning false, this sets a timer to try again. Waiting for
+// a response is not enough: the next response may take long, and no response is needed if the waiter was
+// stopped only by the limit per loop iteration.
 bool PendingQueue::may_release(std::size_t released) {
     if (!recovery_.active()) return true;
     const bool room = capacity_.within_unproven_connections(recovery_.limit(loop_.now()));

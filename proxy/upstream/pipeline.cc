@@ -88,10 +88,10 @@ std::optional<PipelineEnd> Pipeline::why_withheld(const ResponseHead& head) cons
     if (names_later_request(head.tag)) return PipelineEnd::kReordered;
     if (!awaits_proof()) return std::nullopt;
 
-    // This response is for the second request of the "proof", the test of whether the server handles two
-    // requests that arrive together (pipeline.h). A server that discarded the start of that request responds
-    // to the rest with 400. A server that discarded all of it may send 408 before it closes the idle
-    // connection.
+    // The "proof" tests whether the server handles two requests that arrive together (pipeline.h), and this
+    // response is for the second of them. If the server has discarded the start of the second request, it
+    // responds to the remaining bytes with 400. If it has discarded the whole request, it may send 408 before
+    // it closes the idle connection.
     if (head.status == 400 || head.status == 408) return PipelineEnd::kProofFailed;
     const bool has_stalled = last_response_.has_value();
     return has_stalled ? std::optional(PipelineEnd::kProofLate) : std::nullopt;

@@ -99,9 +99,10 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     return &stream;
 }
 
-// Returns true if a request can use a pooled connection without making others wait. Connection slots
-// (pool_context.h) must remain for the pipelines that are not open yet. One more slot must remain, because
-// without a free slot the cluster may refuse to admit even a request that would be pipelined.
+// Returns true if a request can use a pooled connection without making others wait. The pooled connection
+// takes one of the cluster's connection slots (pool_context.h). Afterward, a slot must still be free for each
+// pipeline that is not open yet. One further slot must be free, because without a free slot the cluster may
+// refuse to admit even a request that would be pipelined.
 bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
     const std::size_t wanted = limits().connections;
     const std::size_t unopened = wanted - std::min(wanted, endpoint.pipelines.connections.size());

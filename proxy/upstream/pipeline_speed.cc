@@ -15,9 +15,10 @@ constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
 constexpr double kSlowerRatio = 1.2;
 constexpr double kChangedRatio = 3;
 
-// Pooled requests "fail more" if their failure rate is above twice the rate of pipelined requests plus this
-// margin. The same margin is the share of connections that may still await their first response, since a few
-// may merely have a slow first request.
+// This margin has two uses. First, pooled requests "fail more" if their failure rate exceeds 2 * (the failure
+// rate of pipelined requests) + margin. Second, a trial (see below) is aborted if more than this share of the
+// connections still await their first response. A smaller share is tolerated, because a few connections may
+// merely have a slow first request.
 constexpr double kFailureMargin = 0.1;
 constexpr Duration kShedFor = std::chrono::seconds(5);
 
@@ -27,17 +28,18 @@ constexpr std::uint64_t kSpeedWindowResponsesMin = 32;
 constexpr std::uint64_t kSampleSize = 8;
 constexpr Duration kSampleWaitMax = std::chrono::seconds(1);
 
-// In a trial, all requests use pooled connections for a moment (pipeline_speed.h). Its measurement starts
-// after this many times the pipelined latency, so that pipelines can drain and pooled connections can open.
+// In a trial, all requests use pooled connections for a moment (pipeline_speed.h). The trial starts measuring
+// only after a delay, so that pipelines can drain and pooled connections can open. The delay is this factor
+// times the latency of pipelined requests.
 constexpr int kTrialLeadIn = 2;
 
-// How long the verdict "pipelined" stays valid. It lasts longer if it took a trial to reach it, because a
-// trial opens many connections and should not be repeated often.
+// These constants say how long the verdict "pipelined" stays valid. The verdict lasts longer after a trial
+// than after a sample alone, because a trial opens many connections and should not be repeated often.
 constexpr Duration kVerdictAfterSample = std::chrono::seconds(1);
 constexpr Duration kVerdictAfterTrial = std::chrono::seconds(20);
 
-// The verdict "pooled" stays valid for this many times the delay that pipelining added. A close result may be
-// wrong, and this makes it expire soon.
+// The verdict "pooled" stays valid for this factor times the latency that pipelining added. For example, 10
+// ms of added latency gives 2 s. A verdict that rests on a small difference may be wrong, so it expires soon.
 constexpr int kVerdictPerDelay = 200;
 
 // A verdict stays valid longer each time that a trial confirms it, because every comparison slows down some
@@ -153,9 +155,9 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
     const Duration pooled = window_.typical();
     const Duration window = now - *window_began_;
 
-    // On a busy server, pooled requests may be fast only because they take time away from the requests that
-    // are still in the pipelines. The sign of this is that the pipelines have not drained, and that
-    // throughput has not clearly risen.
+    // On a busy server, pooled requests may be fast only because the server neglects the requests that are
+    // still in the pipelines. Assume that this has happened if the pipelines have not drained and throughput
+    // has not clearly risen.
     const bool drained = now - last_pipelined_at_ > window / 2;
     const bool starves = !drained && window_rate(now) <= kSlowerRatio * pipelined_rate_;
     const Verdict verdict{.slower = !starves && latency_ratio(reference_, pooled) > kSlowerRatio,

@@ -153,9 +153,10 @@ bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     return false;
 }
 
-// Returns true if `attempt` may be evicted in favor of a request for the same endpoint. With max_connections,
-// that is not allowed while the endpoint is presumed to be working on the attempt. The limit protects the
-// endpoint's processes or threads, and closing the connection would not free the one in use.
+// Returns true if `attempt` may be evicted in favor of a request for the same endpoint. If max_connections is
+// set, the eviction is not allowed while the endpoint is presumed to be working on the attempt. That limit
+// protects the endpoint's processes or threads, and closing the connection would not free the process or
+// thread that is handling the attempt.
 bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
     return context_.settings.limits.max_connections == 0 || !attempt.occupies_endpoint();
 }
