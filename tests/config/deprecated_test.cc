@@ -16,8 +16,9 @@ using testing::IsEmpty;
 using testing::Not;
 
 std::string keyed(std::string_view keys) {
-    return file_with_route("cluster = 'app'\nidempotency = { store = 'db', namespace = 'shop', " +
-                           std::string(keys) + " }") +
+    return file_with_route(
+               "match.path = '/pay'\ncluster = 'app'\nidempotency = { store = 'db', namespace = 'shop', " +
+               std::string(keys) + " }") +
            "[store.db]\nurl = 'postgres://shop@localhost/shop'\n";
 }
 
@@ -54,7 +55,7 @@ TEST(Deprecated, OldSpellingMeansTheSameWithOneWarning) {
                       with_cluster("pipelining = { depth = 8 }"), "write [cluster.pipelining]");
 }
 
-TEST(Deprecated, TtlOverridesTheDefaultOfContentMode) {
+TEST(Deprecated, WindowOverridesTheDefaultOfContentMode) {
     const std::string content = "mode = 'content', cookies = ['session'], ";
     expect_equivalent(keyed(content + "window = '1h'"), keyed(content + "ttl = '1h'"), "write 'ttl'");
 }
@@ -93,7 +94,7 @@ TEST(Deprecated, OldNamesAreNeverSuggested) {
     EXPECT_THAT(lines_of(parse_text(keyed("windo = '1h'"))), Not(Contains(HasSubstr("window"))));
 }
 
-TEST(Deprecated, HeadersMayBeNamedTtlAndTtl) {
+TEST(Deprecated, HeadersMayBeNamedWindowAndTtl) {
     const std::string file = file_with_route("cluster = 'app'\nmatch.headers = { window = '1', ttl = '2' }");
     EXPECT_THAT(lines_of(parse_text(file)), IsEmpty());
 }

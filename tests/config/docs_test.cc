@@ -86,7 +86,7 @@ TEST(ConfigDocs, TheExamplesOfSharedCallsAreOneValidFile) {
     std::string file = "[[listener]]\nname = \"inbound\"\nlisten = \"127.0.0.1:8080\"\n\n";
     int found = 0;
     for (const std::string& block : blocks(reference(), "toml")) {
-        if (block.find("\nbatch ") == std::string::npos && block.find("\nchannel ") == std::string::npos)
+        if (block.find("\nbatch ") == std::string::npos && block.find("\npipelining ") == std::string::npos)
             continue;
         file += block + "\n";
         ++found;

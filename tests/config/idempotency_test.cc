@@ -122,7 +122,7 @@ TEST(ConfigIdempotency, CommonMistakesLeadToTheFix) {
     check(keyed, {{R"(key = "header:X-Key")", "found a string; put it in square brackets"},
                   {R"(key_header = "X-Key")", "did you mean 'header'?"},
                   {R"(expires = "1h")", "did you mean 'ttl'?"},
-                  {R"(exactly_once = true)", "did you mean 'on_unknown'?"},
+                  {R"(exactly_once = true)", R"(on_unknown = "exactly-once")"},
                   {R"(ttl = "1w")", "\"7d\""},
                   {R"(ttl = 7d)", "need quotes"},
                   {R"(mode = webhook)", "need quotes"},

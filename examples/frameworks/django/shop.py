@@ -106,7 +106,7 @@ def pay_by_card(request):
     intent, _ = Intent.objects.get_or_create(
         account=account, key=key, defaults={"id": intent_id, "amount": amount})
     if intent.amount != amount:
-        # Outrider would store a 422, and then refuse the retry with the right amount.
+        # The first amount may have been charged, so this is a conflict and not a rejection.
         return JsonResponse({"error": "this key belongs to another amount"}, status=409)
 
     if intent.state == "open":
