@@ -111,7 +111,7 @@ struct TableRow {
 };
 
 // `alignments` has '<' or '>' for each column. The first row is the heading. A column is as wide as its
-// longest cell, and a line that is too long for the terminal is wrapped later.
+// longest cell, up to half of the terminal. A line that is too long for the terminal is wrapped later.
 void add_table(Screen& out, std::string_view alignments, const std::vector<TableRow>& rows,
                std::size_t columns) {
     std::vector<std::size_t> widths(alignments.size());

@@ -53,9 +53,9 @@ void HealthChecker::Check::configure() {
     update_subject();
     detector_.configure(detector_limits(cluster_.settings()));
     next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
-    // If the timeout has changed, cancel the probes in flight, which still use the old timeout. When a probe
-    // times out, end_probes() fails all other probes in flight too, which would include those with the new
-    // timeout.
+    // If the timeout has changed, cancel the probes in flight, which still use the old timeout. Otherwise,
+    // one of them could time out and make end_probes() fail later probes too, before their new timeout has
+    // passed.
     if (timeout_ != cluster_.settings().timeout) probes_.clear();
     timeout_ = cluster_.settings().timeout;
     if (question_ != cluster_.question()) {
@@ -174,10 +174,10 @@ void HealthChecker::Check::send_probe() {
     // timeout. The other sidecars confirm a reported failure with their own probes, which can take a full
     // timeout. The early report lets them start those probes sooner.
     if (shared() && !probes_.empty()) checker_.sharing_.publish(subject_, /*healthy=*/false);
-    // With overlapping probes, one timeout fails all probes in flight, which can make the endpoint unhealthy
-    // at once. An unhealthy endpoint that has responded to requests counts as merely busy, and may still get
-    // requests. So forget the responses from before this probe. Otherwise, an endpoint that has frozen since
-    // those responses would be mistaken for a busy one.
+    // Forget the responses from before this probe, so that an endpoint that has frozen since then is not
+    // mistaken for a busy one. An unhealthy endpoint counts as busy if it has responded to requests, and may
+    // then still get requests. Overlapping probes make that mistake possible, because a single timeout fails
+    // them all and can make the endpoint unhealthy at once.
     if (may_overlap() && probes_.empty() && detector_.healthy()) health_->take_responded();
 
     probed_at_ = now;

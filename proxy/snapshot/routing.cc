@@ -47,9 +47,8 @@ bool matches_apart_from_path(const config::MatchSettings& match, const http::Req
     });
 }
 
-// Collects the settings of a route that depend on the path. For a shard key that is not taken from the path,
-// the segment number is 0. The cluster's hash_key is left out, even if it is taken from the path: every
-// endpoint can serve every hash key, so misreading that key does no harm.
+// Collects the settings of a route that depend on the path. The cluster's hash_key is left out, even if it is
+// taken from the path: every endpoint can serve every hash key, so misreading that key does no harm.
 filters::PathRoute path_route(const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
     filters::PathRoute out{.path = s.match.path, .prefix = s.match.path_prefix};
@@ -144,9 +143,9 @@ struct SpellingSearch {
         return std::min(own, listener.index.first(host_of(head), path, takes));
     }
 
-    // Returns true if the route `own` lists this exact path in its `path` setting. The route `guarded` then
-    // does not take the request away from `own`. A placeholder in `own` does not count as listing a segment
-    // that `guarded` spells out. For example, a request for "/users/ADMIN" goes to a guarded route for
+    // Returns true if the `path` setting of the route `own` matches this request, in which case the route
+    // `guarded` does not take the request away. The exception is a segment for which `own` has a placeholder
+    // and `guarded` has a literal. For example, a request for "/users/ADMIN" goes to a guarded route for
     // "/users/admin", even though its own route is "/users/{id}".
     bool own_names_path(std::uint32_t guarded) const {
         const std::string& pattern = settings(own).match.path;

@@ -1,4 +1,4 @@
-// Reads the input as a line of a backup stream, and as a backup file, to which it adds a valid SHA-256.
+// Parses each input twice: as a line of a backup stream, and, with a valid SHA-256 added, as a backup file.
 //
 // An accepted backup must be restorable, and the restored directory must be savable again. snapshot_fuzz.cc
 // covers the key space part in more depth.

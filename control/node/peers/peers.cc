@@ -200,10 +200,9 @@ void Peers::on_link_ended(Link& link, const std::string& why) {
     if (known == nullptr) return;
     if (known->dialling == &link) {
         known->dialling = nullptr;
-        // If the TLS handshake failed and plaintext is allowed, dial again at once without reporting the peer
-        // as unreachable. A starting node does not wait for the response of an unreachable peer
-        // (bootstrap.h). It must wait for this peer, which is running and may know that this node has lost
-        // its log.
+        // If the TLS handshake failed and plaintext is allowed, dial again at once. Do not report the peer as
+        // unreachable, because this node would then start without waiting for the peer's response
+        // (bootstrap.h). The peer is running, and may know that this node has lost its log.
         known->dial_without_tls = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
         if (known->dial_without_tls) {
             dial(known->id);

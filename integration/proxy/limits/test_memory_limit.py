@@ -14,7 +14,7 @@ BODY = b"x" * 200_000
 
 @pytest.fixture
 def limited(tmp_path):
-    """Returns a function that makes a sidecar with one store under a limit in MiB."""
+    """Returns a function that makes a sidecar with one key store. `limit` is its memory limit in MiB."""
     def make(limit, kind, **more):
         store = {"kind": kind, **({"path": str(tmp_path / "keys"), "sync": "none"} if kind == "log" else {})}
         return Sidecar(route(cluster="app", idempotency={"store": "s"}) + cluster("app", upstream.port)
@@ -29,7 +29,7 @@ def post_numbered(client, key):
 
 
 def fill(sidecar):
-    """Returns how many responses the store has accepted when it drops the first one or rejects a new one."""
+    """Sends new keys until the store drops the oldest response or rejects a key. Returns their number."""
     with sidecar.client() as client:
         for key in range(1000):
             if post_numbered(client, key).status != 200 or post_numbered(client, 0).status != 200:

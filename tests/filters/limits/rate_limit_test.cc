@@ -190,7 +190,8 @@ TEST(RateTable, AMillionRandomKeysStayBounded) {
     EXPECT_LE(bytes, 1000 * kRateBytesPerKey + 64);
     Instant now = t0;
     for (int i = 0; i < 1'000'000; ++i) {
-        now += 100us;  // 10,000 one-second keys per second
+        // Each key occupies its slot for a second, so 10,000 keys per second overflow the table.
+        now += 100us;
         table.take(random.next(), now);
         ASSERT_LE(table.keys(), 1000u);
     }
@@ -198,7 +199,8 @@ TEST(RateTable, AMillionRandomKeysStayBounded) {
     EXPECT_GT(table.overflowed(), 800'000u);
 
     for (int i = 0; i < 200'000; ++i) {
-        now += 2ms;  // 500 per second fit
+        // The table has enough slots for 500 keys per second.
+        now += 2ms;
         const std::uint64_t before = table.overflowed();
         table.take(random.next(), now);
         ASSERT_TRUE(i <= 2000 || table.overflowed() == before) << i;
