@@ -287,6 +287,66 @@ def test_the_response_of_a_lost_correction_replaces_the_rejection_that_came_back
     assert result_and(corrected, "status") == ("replay", status)
 
 
+@pytest.fixture
+def lose_correction(owner, later):
+    """Returns a function that frees a key after `seconds`, and claims it for `corrected`. A failover then
+    loses both steps, but keeps the key's earlier state."""
+    def lose(corrected, seconds=100):
+        later(seconds)
+        query(owner, "CREATE TEMP TABLE replica AS TABLE outrider.keys")
+        query(owner, "DELETE FROM outrider.keys")
+        lost = corrected.claim()
+        query(owner, "DELETE FROM outrider.keys; INSERT INTO outrider.keys TABLE replica; DROP TABLE replica")
+        return lost
+
+    return lose
+
+
+@pytest.mark.parametrize("seconds, state", [(100, "in_flight"), (LEASE, "unknown")])
+def test_a_lost_correction_replaces_the_claim_whose_rejection_was_lost(sidecar, lose_correction, seconds,
+                                                                       state):
+    typo = Key(sidecar, request="typo")
+    first, corrected = typo.claim(), typo.but(request="pay 1")
+    claim = lose_correction(corrected, seconds)
+    assert typo.view().state == state
+    assert corrected.complete(claim) == "lost", "without the claim's age, the order is not known"
+    assert corrected.complete(claim, 402, age=1) == "lost", "a rejection frees no other claim's operation"
+    assert corrected.complete(claim, age=1) == "stored"
+    assert typo.complete(first, 400, age=seconds) == "lost"
+    assert [key.claim().result for key in (corrected, corrected.but(caller="bob"))] == [
+        "replay", "other_credentials"]
+
+
+@pytest.mark.parametrize("kept", ["done", "marked", "same request"])
+def test_a_lost_claim_spares_an_earlier_one_that_took_effect_or_holds_its_operation(sidecar, app,
+                                                                                    lose_correction, kept):
+    earlier = Key(sidecar, "fence" if kept == "marked" else "reject")
+    first = earlier.claim()
+    if kept == "done":
+        earlier.complete(first)
+    elif kept == "marked":
+        mark(app, first)
+    lost = earlier.but(on_unknown="reject", request="pay 1" if kept == "same request" else "pay 2")
+    assert lost.complete(lose_correction(lost), age=1) == "lost"
+
+
+@pytest.mark.parametrize("misleading", ["generation", "time"])
+def test_a_lost_claim_spares_a_later_one(sidecar, owner, later, misleading):
+    lost = Key(sidecar)
+    claim = lost.claim()
+    query(owner, "DELETE FROM outrider.keys")
+    successor = lost.but(request="pay 2")
+    successor.claim()
+    if misleading == "generation":
+        # A promoted standby continues the sequence from the last value that it has received.
+        claim = claim._replace(generation=claim.generation + 1000)
+    else:
+        # The report was delayed on its way, so its claim is older than it says.
+        later(150)
+    assert lost.complete(claim, age=100) == "lost"
+    assert successor.claim().result == "in_flight"
+
+
 # ---- fence -------------------------------------------------------------------------------------------------
 
 

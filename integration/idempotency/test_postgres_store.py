@@ -292,6 +292,26 @@ def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(se
         wait_until(has_alert, DEADLINE, "the alert's return", 0.2)
 
 
+@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+def test_a_correction_is_executed_once_if_the_database_keeps_only_the_first_claim(server, pooled):
+    def script(exchange):
+        if len(sidecar.app.heads) == 1:
+            server.sql("CREATE TABLE outrider.replica AS TABLE outrider.keys")
+            status(400)(exchange)
+        else:
+            server.sql("DELETE FROM outrider.keys; INSERT INTO outrider.keys TABLE outrider.replica")
+            status(201)(exchange)
+
+    key = fresh_key()
+    with PgBouncer(server) if pooled else contextlib.nullcontext(server) as address, \
+            sidecar_on(address.url(), script) as sidecar:
+        assert post_as(sidecar, key, body=b"typo").status == 400
+        corrected = post_as(sidecar, key)
+        assert corrected.status == 201
+        problem_of(post_as(sidecar, key, "new token"), 409, "other-credentials")
+        assert_replay(post_as(sidecar, key), corrected)
+
+
 def test_each_batch_shortens_the_servers_tcp_timers(server):
     on_each_write(server, "INSERT INTO outrider.seen SELECT name, setting FROM pg_settings")
     with sidecar_on(server.url()) as sidecar:

@@ -72,12 +72,15 @@ class Key:
     def renew(self, claim, lease=LEASE):
         return self.call("renew", self.id, claim.token, claim.generation, lease * SECOND)[0][0]
 
-    def settle(self, claim, report, status=0, headers=None, body=None, rejected=False):
+    def settle(self, claim, report, status=0, headers=None, body=None, rejected=False, age=None):
+        """`age` is the seconds since the claim. Sidecars of 0.9 do not send it."""
+        preamble = "" if age is None else f"SET LOCAL outrider.owner_age = {age * SECOND};"
         return self.call("settle", self.id, claim.token, claim.generation, report, status, headers, body,
-                         rejected, *self.identity, *self.label, self.on_unknown, WINDOW * SECOND)[0][0]
+                         rejected, *self.identity, *self.label, self.on_unknown, WINDOW * SECOND,
+                         preamble=preamble)[0][0]
 
-    def complete(self, claim, status=201, body=b"body"):
-        return self.settle(claim, "completed", status, b"head", body, status in (400, 402, 422))
+    def complete(self, claim, status=201, body=b"body", age=None):
+        return self.settle(claim, "completed", status, b"head", body, status in (400, 402, 422), age)
 
     def resolve(self, executed, force=False):
         return self.call("resolve", self.id, executed, force)[0][0]

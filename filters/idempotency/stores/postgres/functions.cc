@@ -73,8 +73,10 @@ constexpr const char* kClaimContentSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
 
+// The claim's age travels in a setting too, for the same reason.
 constexpr const char* kSettleSql =
-    "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
+    "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
+    "CASE WHEN set_config('outrider.owner_age', $16::bigint::text, true) IS NOT NULL THEN $15::bigint END)";
 
 // On an exactly-once route, only the result shows whether a report needs a flush. If it does, the WHERE
 // clause turns on flushing for the whole batch, at the level that Flush::kYes would use. A NULL restores the
@@ -209,9 +211,9 @@ Statement call_settle(const Settlement& settlement) {
     const auto* const completed = std::get_if<Completed>(&settlement.report);
     const Completion completion = completed != nullptr ? completed->completion : Completion{};
 
-    Statement statement = policy.on_lost_owner == OnLostOwner::kExactlyOnce
-                              ? Statement(kSettleExactlyOnceSql)
-                              : Statement(kSettleSql, Flush::kYes);
+    const bool exactly_once = policy.on_lost_owner == OnLostOwner::kExactlyOnce;
+    Statement statement =
+        exactly_once ? Statement(kSettleExactlyOnceSql) : Statement(kSettleSql, Flush::kYes);
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)
         .bigint(settlement.generation.value);
@@ -231,6 +233,7 @@ Statement call_settle(const Settlement& settlement) {
     statement.optional_bytes(request.end_user ? std::nullopt
                                               : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(ttl_left).about(request.label.key);
+    if (!exactly_once) statement.micros(settlement.age);
     return statement;
 }
 

@@ -503,7 +503,8 @@ END $$;
 --             transaction has read a table gives stored or done: its handler had nothing to write
 --   lost      nothing changed: the claim is gone
 -- The arguments from `fingerprint` on repeat those of claim(). With them, a response is stored even if the
--- database has lost its claim, for example in a failover.
+-- database has lost its claim, for example in a failover. The setting outrider.owner_age has the time since
+-- the sidecar sent that claim.
 CREATE OR REPLACE FUNCTION outrider.settle(
     id bytea, token bigint, generation bigint, report text,
     status integer DEFAULT 0, headers bytea DEFAULT NULL, body bytea DEFAULT NULL,
@@ -519,6 +520,8 @@ DECLARE
     succeeded constant boolean := report = 'completed' AND status < 300 AND NOT rejected;
     early boolean;
     old outrider.keys;
+    sent timestamptz;
+    superseded boolean;
 BEGIN
     IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
 
@@ -550,9 +553,16 @@ BEGIN
         -- succeeded all the same may have ignored the error of its mark, and booked a second time.
         IF on_unknown = 'fence' THEN RETURN CASE WHEN succeeded THEN 'unmarked' ELSE 'lost' END; END IF;
         IF report <> 'completed' OR on_unknown IS NULL THEN RETURN 'lost'; END IF;
+        -- This request was granted the key, so an earlier claim for another operation had ended without an
+        -- effect, even if the database has lost that end. Generations alone do not show which claim is
+        -- earlier, because a promoted standby draws the lost ones again. With two primaries, the earlier
+        -- claim may still be running, so a rejection must not free its operation.
+        sent := now - outrider.duration(nullif(current_setting('outrider.owner_age', true), '')::bigint);
+        superseded := old.state <> 'done' AND NOT old.marked AND old.operation <> operation AND NOT rejected
+                      AND old.generation < generation AND old.claimed < sent;
         -- If the database loses the claim of a correction, the rejection that this claim has replaced comes
         -- back. But a rejection that is sent again must not replace a later one.
-        IF outrider.state_of(old) <> 'absent'
+        IF outrider.state_of(old) <> 'absent' AND superseded IS NOT TRUE
            AND NOT (old.rejected AND (NOT rejected OR old.generation < generation)) THEN
             RETURN 'lost';
         END IF;

@@ -37,6 +37,15 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
     return InFlight{.lease_left = changes_at - kRedisNow, .key = id};
 }
 
+// Returns true if `key` has an unfinished claim for another operation, which was made before `request` was
+// granted the key `age` ago. That grant shows that the earlier claim had ended without an effect, and that
+// Redis has lost its end too. `age` counts from before the grant, so a later claim never looks earlier.
+bool is_superseded(const KeyState& key, const KeyedRequest& request, Duration age) {
+    const KeyPhase phase = phase_at(key, kRedisNow);
+    return (phase == KeyPhase::kInFlight || phase == KeyPhase::kUnknown) &&
+           key.operation != request.operation && key.claimed < kRedisNow - age;
+}
+
 }  // namespace
 
 RedisTransaction::Input RedisTransaction::resolution_of(const PeekedKey& key, const Resolution& resolution) {
@@ -97,8 +106,8 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
     // A script can read only the entries that it declares, so another read is needed if a different key turns
     // out to hold the operation.
     const KeyPhase phase = phase_at(key_, kRedisNow);
-    const bool may_take_operation =
-        phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown || key_.rejected;
+    const bool may_take_operation = phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown ||
+                                    key_.rejected || is_superseded(key_, input_.claim.request, age_);
     if (may_take_operation && named_holder() != holder_id_) return read();
     return decide();
 }
@@ -235,8 +244,10 @@ RedisTransaction::Step RedisTransaction::complete(const Completion& completion) 
     // A rejection that is sent again may have been stored and corrected meanwhile.
     const bool outdated =
         input_.again && completion.rejected && key_.rejected && key_.claimed > kRedisNow - age_;
+    // With two primaries, an earlier claim may still be running. A rejection would free its operation.
+    const bool frees_claim = completion.rejected && is_superseded(key_, input_.claim.request, age_);
     // A response proves an execution, so it also restores a claim that was removed.
-    if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::ttl_end);
+    if (entries_[kVoid].found != kVoidDiscarded && !outdated && !frees_claim) restore(&KeyState::ttl_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again || key_is_absent() || key_.owner != owner()) return SettleReply(settled);
@@ -309,8 +320,10 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 void RedisTransaction::restore(Instant KeyState::* limit) {
-    // If Redis loses the claim of a correction, the rejection that this claim has replaced comes back.
-    const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner());
+    // If Redis loses the claim of a correction, the rejection that this claim has replaced comes back. If it
+    // loses that rejection too, the rejected request's claim comes back.
+    const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner()) ||
+                         is_superseded(key_, input_.claim.request, age_);
     if (!is_free || end_user()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;

@@ -13,9 +13,11 @@
 // The token alone identifies an owner. A generation counts the executions of one request.
 //
 // Unlike a local store, Redis can lose a claim whose owner is still alive. If the key is absent, or has only
-// another claim's rejection, the owner's next renewal, completion or abort restores the claim. A claim that
-// was removed on purpose is "void", and only a completion can restore it. With content-based deduplication, a
-// claim is never restored, because its sender may have sent another write meanwhile.
+// another claim's rejection, the owner's next renewal, completion or abort restores the claim. The same
+// holds if the key has an earlier, unfinished claim for another operation, unless the completion is a
+// rejection. A claim that was removed on purpose is "void", and only a completion can restore it. With
+// content-based deduplication, a claim is never restored, because its sender may have sent another write
+// meanwhile.
 #pragma once
 
 #include <array>

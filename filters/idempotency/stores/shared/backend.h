@@ -161,7 +161,8 @@ class Backend {
 
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
     // A completion for a claim that the server has lost is stored if the key is absent or has only another
-    // claim's rejection, except under kExactlyOnce and for a person's key.
+    // claim's rejection, except under kExactlyOnce and for a person's key. Unless it is a rejection, it also
+    // replaces an earlier, unfinished claim for another operation.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
     // Records that `person`, a sender under content-based deduplication, sent a write that claims no key; see

@@ -477,6 +477,73 @@ TEST_F(RedisLostCorrection, AResentRejectionReplacesOnlyAnEarlierOne) {
     EXPECT_EQ(settle(rejection(), true), Settled::kRecorded);
 }
 
+// Redis has lost the fixture's claim, and also the rejection before it. It has only the rejected request's
+// claim, which is 15 s old, and so older than the lost one.
+class RedisLostRejection : public RedisLateCommands {
+  protected:
+    RedisLostRejection() {
+        lose_claim();
+        redis.claim(typo);
+        redis.set_clock(Instant{} + 15s);
+    }
+    ClaimReply retry(const std::string& sender) { return redis.claim({request_of(sender), {}, {50}}); }
+    OwnerToken owner() { return redis.peek(key).state.owner.token; }
+
+    const Claim typo{{key.id, digest("typo"), digest("typo"), {}, claim.request.label}, {}, {41}};
+};
+
+TEST_F(RedisLostRejection, ARenewalRestoresTheClaimAndItsOperation) {
+    EXPECT_TRUE(renew());
+    EXPECT_TRUE(std::holds_alternative<InFlight>(retry("k/bob")));
+    EXPECT_FALSE(redis.renew(typo, 15s));
+}
+
+TEST_F(RedisLostRejection, AnAbortLeavesAnUnknownOutcome) {
+    EXPECT_EQ(settle(Aborted{}), Settled::kUnknown);
+    EXPECT_TRUE(std::holds_alternative<OtherCredentials>(retry("k/bob")));
+}
+
+TEST_F(RedisLostRejection, AResponseReplacesAnUnknownOutcome) {
+    redis.set_clock(Instant{} + typo.policy.lease);
+    ASSERT_EQ(redis.peek(key).view.phase, KeyPhase::kUnknown);
+    ASSERT_EQ(settle(completed_with("x")), Settled::kRecorded);
+    EXPECT_EQ(std::get<Replay>(retry("k")).response->body, "x");
+    EXPECT_TRUE(std::holds_alternative<OtherCredentials>(retry("k/bob")));
+}
+
+TEST_F(RedisLostRejection, ARestoredClaimLeavesTheOperationToItsNewHolder) {
+    ASSERT_TRUE(std::holds_alternative<Claimed>(retry("k/bob")));
+    EXPECT_TRUE(renew());
+    EXPECT_EQ(settle(Released{}), Settled::kReleased);
+    EXPECT_EQ(std::get<InFlight>(retry("k/carol")).key, digest("k/bob"));
+}
+
+TEST_F(RedisLostRejection, NeitherARejectionNorAReleaseFreesTheEarlierClaim) {
+    Completed rejection = completed_with("declined", 402);
+    rejection.completion.rejected = true;
+    EXPECT_EQ(settle(rejection), Settled::kTooLate);
+    EXPECT_EQ(settle(Released{}), Settled::kTooLate);
+    EXPECT_EQ(owner(), typo.token);
+}
+
+TEST_F(RedisLostRejection, ALaterClaimStays) {
+    EXPECT_FALSE(redis.renew(claim, 16s));
+    for (const Report& report : {Report(completed_with("x")), Report(Aborted{})})
+        EXPECT_EQ(redis.settle({.claim = claim, .intent = report, .age = 16s}), Settled::kTooLate);
+    EXPECT_EQ(owner(), typo.token);
+}
+
+TEST_F(RedisLostRejection, AnEarlierResponseStays) {
+    ASSERT_EQ(redis.settle({.claim = typo, .intent = Report(completed_with("x")), .age = 15s}),
+              Settled::kRecorded);
+    EXPECT_EQ(settle(completed_with("y")), Settled::kTooLate);
+}
+
+TEST_F(RedisLateCommands, ALostClaimSparesAnEarlierOneThatHoldsItsOperation) {
+    redis.set_clock(Instant{} + 15s);
+    EXPECT_FALSE(redis.renew({claim.request, {}, {43}}, 7s));
+}
+
 TEST_F(RedisLateCommands, AResolutionSparesALaterClaim) {
     const Running resolution(RedisTransaction::resolution_of(redis.peek(key), Resolution::kForceNotExecuted));
     lose_claim();
