@@ -39,6 +39,15 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
     return InFlight{.lease_left = changes_at - kRedisNow, .key = id};
 }
 
+// Returns true if `key` has an unfinished claim for another operation, which was made before `request` was
+// granted the key `age` ago. That grant shows that the earlier claim had ended without an effect, and that
+// Redis has lost its end too. `age` counts from before the grant, so a later claim never looks earlier.
+bool is_superseded(const KeyState& key, const KeyedRequest& request, Duration age) {
+    const KeyPhase phase = phase_at(key, kRedisNow);
+    return (phase == KeyPhase::kInFlight || phase == KeyPhase::kUnknown) &&
+           key.operation != request.operation && key.claimed < kRedisNow - age;
+}
+
 }  // namespace
 
 RedisTransaction::Input RedisTransaction::resolution_of(const PeekedKey& key, const Resolution& resolution) {
@@ -100,8 +109,8 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
     // credentials (rules/rules.h). The script could not read that other key, because a script can access only
     // the entries that are passed to it. So read again, this time including the other key.
     const KeyPhase phase = phase_at(key_, kRedisNow);
-    const bool may_take_operation =
-        phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown || key_.rejected;
+    const bool may_take_operation = phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown ||
+                                    key_.rejected || is_superseded(key_, input_.claim.request, age_);
     if (may_take_operation && named_holder() != holder_id_) return read();
     return decide();
 }
@@ -243,9 +252,11 @@ RedisTransaction::Step RedisTransaction::complete(const Completion& completion) 
     // report's claim must not be restored, because it would overwrite the newer rejection.
     const bool outdated =
         input_.again && completion.rejected && key_.rejected && key_.claimed > kRedisNow - age_;
+    // With two primaries, an earlier claim may still be running. A rejection would free its operation.
+    const bool frees_claim = completion.rejected && is_superseded(key_, input_.claim.request, age_);
     // A response proves that the request was executed, so restore the claim even if it was removed on
     // purpose. The exception is a claim whose response an operator has discarded.
-    if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::ttl_end);
+    if (entries_[kVoid].found != kVoidDiscarded && !outdated && !frees_claim) restore(&KeyState::ttl_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again || key_is_absent() || key_.owner != owner()) return SettleReply(settled);
@@ -318,10 +329,11 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 void RedisTransaction::restore(Instant KeyState::* limit) {
-    // The key counts as free if it is absent, or if it holds only another owner's rejection. The second case
-    // occurs when this claim had replaced that rejection, and Redis then lost the claim and reverted to the
-    // rejection.
-    const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner());
+    // If Redis loses the claim of a correction, the rejection that this claim has replaced comes back. If
+    // Redis loses that rejection too, the rejected request's claim comes back. The key counts as free in both
+    // cases.
+    const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner()) ||
+                         is_superseded(key_, input_.claim.request, age_);
     if (!is_free || end_user()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;
