@@ -77,8 +77,18 @@ class Bench {
         return reply.body.kvs_size() == 0 ? "(none)" : reply.body.kvs(0).value();
     }
 
+    // Waits for the end of the client's first survey (cluster_choice.h). Until then, calls may skip an
+    // endpoint that is slow to reply, and later calls return to that endpoint.
+    void await_survey() {
+        EXPECT_TRUE(run.until([&] {
+            return client->has_usable_endpoint() &&
+                   client->cluster_choice().usable().count() == client->options().endpoints.size();
+        }));
+    }
+
     // Returns the index of the member that the client uses now.
     std::size_t current(const ServerCluster& cluster) {
+        await_survey();
         const std::string endpoint = must(get("x")).endpoint;
         const auto all = cluster.endpoints();
         const auto found = std::find(all.begin(), all.end(), endpoint);

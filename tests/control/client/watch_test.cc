@@ -43,6 +43,7 @@ TEST(Watch, DeliversTheStateThenEachChangeOnce) {
 TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
+    bench.await_survey();
     Observed seen(bench, "w/");
     int n = 0;
     for (const bool kill : {true, false}) {
