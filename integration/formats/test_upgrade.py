@@ -177,7 +177,7 @@ def test_a_stored_version_with_the_old_settings_keeps_its_meaning():
         restart_with(sidecar, PROGRAM)
         service.all_say("stored")
         assert pipelining_clusters() == ["on"]
-        running = tomllib.loads(sidecar.page("/config")[1])
+        running = tomllib.loads(sidecar.page("/config?format=toml")[1])
         keys = running["route"][0]["idempotency"]
         assert (keys["ttl"], keys["on_unknown"]) == ("7d", "exactly-once")
         assert {one["health"]["prober"] for one in running["cluster"]} == {"shared"}
