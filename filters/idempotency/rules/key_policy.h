@@ -44,7 +44,7 @@ constexpr PolicyRules rules_of(KeyPolicy policy) {
         case KeyPolicy::kAtMostOnce:   return {OnLostOwner::kReject,       kReplay,       20s,  kUnclaim};
         case KeyPolicy::kReexecute:    return {OnLostOwner::kReexecute,    kReplay,       20s,  kUnclaim};
         case KeyPolicy::kDeduplicated: return {OnLostOwner::kDeduplicated, kLeaveUnknown, 5s,   kKeepClaim};
-        case KeyPolicy::kExactlyOnce:        return {OnLostOwner::kExactlyOnce,        kAskMark,      5s,   kKeepClaim};
+        case KeyPolicy::kExactlyOnce:  return {OnLostOwner::kExactlyOnce,  kAskMark,      5s,   kKeepClaim};
         case KeyPolicy::kWebhook:      return {OnLostOwner::kRelease,      kFreeKey,      20s,  kUnclaim};
         case KeyPolicy::kContent:      return {OnLostOwner::kRelease,      kFreeKey,      20s,  kKeepClaim};
     }
