@@ -174,8 +174,8 @@ def test_the_variables_list_the_targets_and_select_them(scenario):
     assert len(prometheus.shown("Memory", instance=addresses[0])) == 1
     for title, panel in PANELS.items():
         for target in panel["targets"]:
-            assert prometheus.series(target, job="other", quorum="other") == [], title
-            assert prometheus.series(target, namespace="other", quorum="other") == [], title
+            assert prometheus.series(target, job="other", control_plane="other") == [], title
+            assert prometheus.series(target, namespace="other", control_plane="other") == [], title
 
 
 def test_first_dashboard_row_shows_problems(scenario):
