@@ -16,6 +16,7 @@ MAX_CONCURRENT_STREAMS = 3
 class Stream:
     def __init__(self, connection, number, fields):
         self.connection, self.id, self.fields = connection, number, dict(fields)
+        self.lines = fields  # unlike `fields`, keeps repeated headers
         self.path, self.body, self.trailers = self.fields[":path"], b"", {}
         self.reset_with = None
         self.ended_by = None  # the type of the frame with END_STREAM

@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include "base/sha256.h"
 #include "control/leadership/wire.h"
 
 namespace outrider::leadership::record_proof_test {
@@ -38,6 +39,14 @@ TEST(RecordProof, LeavesAStatusReadable) {
         status.may_lead = may_lead;
         EXPECT_EQ(status_from_json(with_proof(Secrets{"secret"}, "key", 7, status_to_json(status))), status);
     }
+}
+
+// Members of other releases verify this proof.
+TEST(RecordProof, HasAFixedInput) {
+    const Secrets secrets{"secret"};
+    EXPECT_EQ(
+        with_proof(secrets, "g/leader", 7, R"({"a":1})"),
+        R"({"proof":")" + proofs_of(secrets, R"(outrider record 7 8 g/leader","a":1})") + R"(","a":1})");
 }
 
 }  // namespace

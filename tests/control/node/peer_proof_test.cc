@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "base/sha256.h"
+#include "base/tls/preshared_key.h"
 
 namespace outrider::node::peer_proof_test {
 namespace {
@@ -106,6 +107,41 @@ TEST_F(PeerProofs, TheOldProofWithoutMacsIsRefused) {
     const std::string nonces = old.nonce() + hello_from(acceptor).nonce();
     old.set_proofs(proofs_of(older_, "outrider quorum peer true 1 7 " + nonces));
     EXPECT_EQ(acceptor.check(old), Step::kRefuse);
+}
+
+std::string bytes_of(const Sha256::Digest& digest) {
+    return {digest.begin(), digest.end()};
+}
+
+// This test plays the dialing node of another release, and spells out what each HMAC covers.
+TEST(PeerProof, HasFixedInputs) {
+    const std::vector<std::string> secrets{"secret"};
+    PeerProof acceptor(secrets, /*allow_anonymous=*/false, /*dials=*/false);
+    proto::Frame hello;
+    hello.mutable_hello()->set_to(7);
+    const std::string unsigned_hello = hello.SerializeAsString();
+    hello.set_nonce("0123456789abcdef");
+    ASSERT_EQ(acceptor.check(hello), Step::kAnswerNonce);
+
+    const std::string nonces = hello.nonce() + hello_from(acceptor).nonce();
+    hello.set_proofs(proofs_of(secrets, "outrider quorum handshake true " + nonces + " " + unsigned_hello));
+    ASSERT_EQ(acceptor.check(hello), Step::kAccept);
+    EXPECT_EQ(hello_from(acceptor).proofs(),
+              proofs_of(secrets, "outrider quorum handshake false " + nonces + " " + unsigned_hello));
+
+    const std::string key = bytes_of(hmac_sha256("secret", "outrider quorum key " + nonces));
+    Sha256 hash;
+    hash.add("content");
+    const std::string payload = "content" + bytes_of(hmac_sha256(key, "true 1 " + bytes_of(hash.finish())));
+    EXPECT_EQ(acceptor.unseal(payload), "content");
+}
+
+// Clients of other releases derive the same TLS key from the control plane's secret.
+TEST(PresharedKeys, HaveFixedInputs) {
+    const std::vector<std::string> secrets{"secret"};
+    const tls::PresharedKey key = tls::preshared_keys(secrets).at(0);
+    EXPECT_EQ(key.identity, "outrider-" + proofs_of(secrets, "outrider tls identity"));
+    EXPECT_EQ(key.key, hmac_sha256("secret", "outrider tls key"));
 }
 
 }  // namespace

@@ -133,5 +133,20 @@ TEST(Hash, AgreesAmongMembersThatHaveAppliedMoreOrLess) {
     EXPECT_NE(hash_of(*one.store, one.store->revision()), hash);
 }
 
+TEST(Hash, CoversKeysValuesLeasesAndTheCompactedRevision) {
+    const auto hash_after = [](const std::string& key, const std::string& value, int lease, bool compact) {
+        Driver apply;
+        apply(LeaseGrantRequest{{7}, 60});
+        apply(put(key, value, lease));
+        if (compact) apply(CompactRequest{apply.store->revision()});
+        return hash_of(*apply.store, apply.store->revision());
+    };
+    const std::uint64_t hash = hash_after("k", "v", 0, false);
+    EXPECT_NE(hash_after("K", "v", 0, false), hash);
+    EXPECT_NE(hash_after("k", "V", 0, false), hash);
+    EXPECT_NE(hash_after("k", "v", 7, false), hash);
+    EXPECT_NE(hash_after("k", "v", 0, true), hash);
+}
+
 }  // namespace
 }  // namespace outrider::store::test::snapshot_test

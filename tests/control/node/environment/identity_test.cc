@@ -116,5 +116,15 @@ TEST(MemberAddress, RoundTrips) {
     }
 }
 
+// Nodes store these IDs and compare them, so they must be the same in every release. The expected values are
+// XXH3 hashes that were computed without this code.
+TEST(Identity, IdsHaveFixedValues) {
+    config::ControlSettings named = settings("a");
+    named.cluster = "blue";
+    EXPECT_EQ(cluster_id_of(named, /*origin=*/7), 0x76b7b3805191f190U);
+    EXPECT_EQ(node_id_of(/*cluster_id=*/5, "a"), raft::NodeId{0x279ea5e9e34a4886U});
+    EXPECT_EQ(added_node_id(/*cluster_id=*/5, "h:4", /*salt=*/9), raft::NodeId{0x988cbe3c149c5e9fU});
+}
+
 }  // namespace
 }  // namespace outrider::node::identity_test
