@@ -1,13 +1,15 @@
-"""A store in a format that this version cannot read is rejected, and left untouched.
+"""Stored fingerprints never change. A store in a format that this version cannot read is rejected, and left
+untouched.
 
 Version 0.1 wrote SEGMENT, for requests like post_as() with the user "a". Never regenerate these bytes.
 """
 import base64
+import hashlib
 
 import pytest
 
-from harness.idempotency.keyed import StoreKind, keyed_body, post_as, problem_of, store_page
-from harness.sidecar import Sidecar, listener, run, wait_until
+from harness.idempotency.keyed import StoreKind, keyed_body, post, post_as, problem_of, store_page
+from harness.sidecar import Sidecar, cluster, listener, route, run, wait_until
 from harness.traffic.resilience import endpoints, heads, status
 
 # The segment has two records and an incomplete third one. If it were opened as the current format, that
@@ -57,3 +59,40 @@ def test_a_redis_key_of_another_format_is_refused_and_unchanged(command):
             assert before.startswith(b"+") and dump_of(store.redis, marker) == before
             store.redis.ask("DEL", marker)
             wait_until(lambda: post_as(sidecar, "new", "a").status == 201)
+
+
+def number(value):
+    return value.to_bytes(8, "little")
+
+
+def parts(*texts):
+    return b"".join(number(len(text)) + text for text in texts)
+
+
+def test_a_stored_fingerprint_covers_the_same_parts_of_a_request_in_every_release():
+    """A missing part lets a different request get a replay. Any other change rejects valid retries after an
+    upgrade."""
+    small, upload = b"amount=1", b"x" * 3000
+    content_type = b"1" + parts(b"text/plain")
+
+    def whole(target):
+        return parts(b"outrider fingerprint 1", b"PATCH", target) + content_type + small
+
+    cases = [("/pay/7?to=ann", small, whole(b"/pay/7?to=ann")),
+             ("/Pay/8/?to=ann", small, whole(b"/pay/8?to=ann")),
+             ("/ranged?to=ann", small, whole(b"/ranged?to=ann\nacme")),
+             ("/pay/9?to=ann", upload, parts(b"outrider upload 1", b"PATCH", b"/pay/9?to=ann") + content_type
+              + parts(upload[:1024]) + number(3000))]
+    keys = {"store": "keys", "max_request": "1KiB"}
+    with StoreKind("log") as store, endpoints(status(201)) as (app,):
+        routes = (route("pay", match={"path": "/pay/{id}"}, cluster="app", idempotency=keys)
+                  + route("ranged", match={"path": "/ranged"}, idempotency=keys,
+                          ranges={"key": "header:X-Shard", "from": {"": "app"}})
+                  + route("rest", cluster="app"))
+        with Sidecar(routes + cluster("app", app.port) + store.table()) as sidecar:
+            for index, (target, body, hashed) in enumerate(cases):
+                fields = [("Content-Type", "text/plain"), ("X-Shard", "acme")]
+                assert post(sidecar, str(index), target, body, "PATCH", fields).status == 201
+                log = b"".join(segment.read_bytes() for segment in store.directory.glob("*.wal"))
+                is_stored = hashlib.sha256(hashed).digest() in log
+                assert is_stored, f"the fingerprint of {target} changed"

@@ -165,7 +165,8 @@ def test_a_request_header_reaches_the_service_only_from_the_senders_that_may_set
 @each_client_protocol
 def test_a_session_passes_only_a_route_without_a_guard(services, sender, http2):
     for path, expected in ("plain", {"outrider-session"}), ("guarded", set()):
-        assert services.post(sender, http2, f"/http1/{path}", [("Outrider-Session", "1.forged")]).status == 200
+        response = services.post(sender, http2, f"/http1/{path}", [("Outrider-Session", "1.forged")])
+        assert response.status == 200
         assert forged_names(services.received[0]) == expected
 
 
