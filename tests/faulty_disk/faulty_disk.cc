@@ -261,8 +261,11 @@ EXPORT ssize_t pwrite64(int fd, const void* bytes, size_t size, off_t offset) {
     return write_bytes(fd, bytes, size, offset);
 }
 EXPORT ssize_t write(int fd, const void* bytes, size_t size) {
-    refuse(fd, "write(2) without an offset is not followed");
-    return real<ssize_t(int, const void*, size_t)>("write")(fd, bytes, size);
+    if (!disk().covers(fd)) return real<ssize_t(int, const void*, size_t)>("write")(fd, bytes, size);
+    if ((::fcntl(fd, F_GETFL) & O_APPEND) != 0) die("write(2) with O_APPEND is not followed");
+    const ssize_t written = write_bytes(fd, bytes, size, ::lseek(fd, 0, SEEK_CUR));
+    if (written > 0) ::lseek(fd, written, SEEK_CUR);
+    return written;
 }
 EXPORT ssize_t writev(int fd, const iovec* pieces, int count) {
     refuse(fd, "writev(2) without an offset is not followed");

@@ -1,10 +1,13 @@
-"""A TCP relay that delays every byte and limits the rate, to simulate a long-distance link."""
+"""TCP relays that simulate a long-distance link, a broken link, and the loss of a single message."""
 import contextlib
+import itertools
 import queue
 import socket
 import threading
 
 from harness import clock
+
+MESSAGES_MAX = 100
 
 
 def in_background(function, *arguments):
@@ -86,3 +89,58 @@ class BreakableLink(FarLink):
         else:
             super()._relay(near)
         self.connections.remove(near)
+
+
+class LosingLink(FarLink):
+    """A relay without delay that loses one chosen message, in either direction.
+
+    A message is whatever one read returns. The relay then closes that connection. With `silence`, it keeps
+    the connection open instead, passes nothing more in that direction, and advances the clock by that many
+    seconds.
+    """
+
+    def __init__(self, to, silence=0):
+        self.silence, self.lock = silence, threading.Lock()
+        self.lose(None)
+        super().__init__(to, round_trip=0, rate=float("inf"))
+
+    def lose(self, chosen):
+        """Loses the next message for which `chosen(message)` is true. `lost` then holds that message."""
+        with self.lock:
+            self.chosen, self.lost = chosen, None
+
+    def each_loss(self, action):
+        """Runs `action` with its first message lost, then with its second one lost, and so on, until a run
+        loses nothing. Yields each result while the link works again."""
+        for number in range(MESSAGES_MAX):
+            counter = itertools.count()
+            self.lose(lambda _: next(counter) == number)
+            result = action()
+            with self.lock:
+                self.chosen, lost = None, self.lost
+            print(f"lost message {number}: {lost and lost[:200]}")
+            yield result
+            if lost is None:
+                assert number > 0, "the action sent nothing"
+                return
+        raise AssertionError(f"the action sent more than {MESSAGES_MAX} messages")
+
+    def _loses(self, message):
+        with self.lock:
+            if not (self.chosen and self.chosen(message)):
+                return False
+            self.chosen, self.lost = None, message
+            return True
+
+    def _carry(self, source, sink):
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while (message := source.recv(1 << 20)) and not self._loses(message):
+                sink.sendall(message)
+            if message and self.silence:
+                clock.advance(self.silence)
+                while source.recv(1 << 20):
+                    pass
+        for end in source, sink:
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)

@@ -7,6 +7,7 @@ rebuilds the directory from the synced state and a random part of the rest:
   * Data and sizes since the file's last fdatasync survive up to some write. Later writes survive page by page
     or sector by sector in any order, and the old bytes remain in the gaps.
 """
+import copy
 import errno
 import mmap
 import pathlib
@@ -255,6 +256,17 @@ def mixed(old, first, beyond, rng):
     return out
 
 
+def unsynced_below(directory):
+    for name in {*directory.now, *directory.durable}:
+        inode = directory.now.get(name)
+        if inode is not directory.durable.get(name):
+            yield name
+        elif inode.directory:
+            yield from (f"{name}/{path}" for path in unsynced_below(inode))
+        elif inode.bytes_now() != inode.durable:
+            yield name
+
+
 class FaultyDisk:
     """One node's data directory, with the library's journal and control file."""
 
@@ -313,6 +325,13 @@ class FaultyDisk:
             self.virtual.replay(self.journal.read_bytes())
             self.journal.write_bytes(b"")
         self.virtual.process_ended()
+
+    def unsynced(self):
+        """Returns the paths below the root that a power loss could create, change or remove right now. The
+        process may still be running."""
+        disk = copy.deepcopy(self.virtual)
+        disk.replay(self.journal.read_bytes())
+        return set(unsynced_below(disk.top))
 
     def before_start(self):
         self.absorb()

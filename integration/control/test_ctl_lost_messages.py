@@ -1,0 +1,40 @@
+"""Loses each message between `outrider ctl` and the control plane in turn."""
+import pytest
+
+from harness.control.control_plane import ControlPlane, text
+from harness.faults.far_link import LosingLink
+from harness.sidecar import run
+
+
+@pytest.fixture(scope="module")
+def node():
+    control_plane = ControlPlane(1).start()
+    yield control_plane.nodes[0]
+    control_plane.stop()
+
+
+@pytest.fixture
+def link(node):
+    with LosingLink(node.port) as one:
+        yield one
+
+
+def ctl(link, *words):
+    return run("ctl", "--endpoints", f"127.0.0.1:{link.port}", *words)
+
+
+def test_a_write_takes_effect_once_whichever_message_is_lost(node, link):
+    for writes, done in enumerate(link.each_loss(lambda: ctl(link, "kv", "put", "counted", "x")), 1):
+        assert done.returncode == 0, done
+        stored, = node.call("/kv/range", {"key": text("counted")})["kvs"]
+        assert int(stored["version"]) == writes
+
+
+def test_a_backup_is_complete_or_absent_whichever_message_is_lost(link, tmp_path):
+    backup = tmp_path / "backup"
+    for done in link.each_loss(lambda: ctl(link, "snapshot", "save", backup)):
+        if done.returncode == 0:
+            assert run("ctl", "snapshot", "status", backup).returncode == 0
+            backup.unlink()
+        assert not list(tmp_path.iterdir()), done
+    assert done.returncode == 0, done
