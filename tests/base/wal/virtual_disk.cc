@@ -197,6 +197,21 @@ std::uint64_t VirtualDisk::used() const {
     return sum;
 }
 
+std::set<std::string> VirtualDisk::unsynced_contents() const {
+    std::set<std::string> out;
+    for (const auto& [path, inode] : names_) {
+        if (!inode->pending.empty()) out.insert(path);
+    }
+    return out;
+}
+
+std::set<std::string> VirtualDisk::unsynced_names() const {
+    std::set<std::string> out;
+    for (const NameChange& change : pending_names_)
+        out.insert(change.path);
+    return out;
+}
+
 IoError VirtualDisk::make_directory(const std::string& path) {
     directories_.insert(path);
     return {};
@@ -235,6 +250,7 @@ IoError VirtualDisk::rename(const std::string& from, const std::string& to) {
     if (!change_begins() || happens(faults.name_error)) return {EIO};
     const auto found = names_.find(from);
     if (found == names_.end()) return {ENOENT};
+    if (before_name_change) before_name_change(from);
     NameChange change{from, to, found->second};
     apply(names_, change);
     pending_names_.push_back(std::move(change));
@@ -244,6 +260,7 @@ IoError VirtualDisk::rename(const std::string& from, const std::string& to) {
 IoError VirtualDisk::remove(const std::string& path) {
     if (!change_begins() || happens(faults.name_error)) return {EIO};
     if (!names_.contains(path)) return {ENOENT};
+    if (before_name_change) before_name_change(path);
     NameChange change{{}, path, nullptr};
     apply(names_, change);
     pending_names_.push_back(std::move(change));

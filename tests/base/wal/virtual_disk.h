@@ -16,6 +16,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <set>
@@ -45,6 +46,9 @@ class VirtualDisk final : public FileSystem {
     std::set<std::string> unreadable_paths;  // open() gives EIO
     std::uint64_t capacity = UINT64_MAX;     // bytes in all files
 
+    // If set, this runs before a file is renamed or removed. A test can then check what is already durable.
+    std::function<void(const std::string& path)> before_name_change;
+
     // Stops the machine, and loses some of the unsynced data. No file may be open.
     void power_loss();
     void die_after(std::uint64_t changes) { changes_left_ = changes; }
@@ -58,6 +62,10 @@ class VirtualDisk final : public FileSystem {
     std::vector<std::string> paths() const;
     std::uint64_t used() const;
     std::uint64_t sync_calls() const { return sync_calls_; }
+
+    // Return the paths whose contents, or whose creation, renaming or removal, a power loss could undo.
+    std::set<std::string> unsynced_contents() const;
+    std::set<std::string> unsynced_names() const;
 
     IoError make_directory(const std::string& path) override;
     IoError list(const std::string& directory, std::vector<std::string>& names) override;

@@ -89,6 +89,46 @@ TEST(Wal, SyncedRecordsAreReplayedInOrder) {
     EXPECT_FALSE(again.log->recovery().torn);
 }
 
+TEST(Wal, EachOperationSyncsWhatItChanges) {
+    VirtualDisk disk(1);
+    const std::set<std::string> nothing;
+    disk.before_name_change = [&](const std::string& path) {
+        EXPECT_EQ(disk.unsynced_contents(), nothing) << "not synced before the name change of " << path;
+    };
+    const auto expect_synced_after = [&](const char* operation) {
+        EXPECT_EQ(disk.unsynced_contents(), nothing) << "not synced after " << operation;
+        EXPECT_EQ(disk.unsynced_names(), nothing) << "not synced after " << operation;
+    };
+
+    Recovered opened = open(disk);
+    expect_synced_after("the creation");
+    put_synced(*opened.log, "one");
+    expect_synced_after("a sync");
+
+    disk.capacity = disk.used() + 100;
+    ASSERT_FALSE(put(*opened.log, kilobyte(1)));
+    expect_synced_after("a partial append");
+    disk.capacity = UINT64_MAX;
+
+    ASSERT_TRUE(put(*opened.log, "two"));
+    ASSERT_TRUE(opened.log->rotate());
+    expect_synced_after("a rotation");
+    ASSERT_TRUE(opened.log->release(opened.log->next_index()));
+    expect_synced_after("a release");
+
+    ASSERT_TRUE(put(*opened.log, "three"));
+    opened.log.reset();
+    opened = open(disk);
+    expect_synced_after("the recovery of an unsynced record");
+
+    disk.faults.directory_sync_error = 1;
+    ASSERT_FALSE(opened.log->rotate());
+    disk.faults = {};
+    opened.log.reset();
+    ASSERT_TRUE(open(disk).log);
+    expect_synced_after("the recovery of an unsynced segment");
+}
+
 TEST(Wal, OneSyncCoversManyAppendsAndAnIdleOneIsFree) {
     VirtualDisk disk(1);
     const Recovered opened = open(disk);

@@ -368,6 +368,44 @@ TEST_F(StorageTest, ALeadersSnapshotIsInstalledFromItsChunks) {
     EXPECT_EQ(found_.store->applied_index(), 500U);
 }
 
+TEST_F(StorageTest, EachOperationSyncsWhatItChanges) {
+    using testing::IsEmpty;
+    disk_.before_name_change = [&](const std::string& path) {
+        EXPECT_THAT(disk_.unsynced_contents(), IsEmpty()) << "not synced before the name change of " << path;
+        EXPECT_THAT(disk_.unsynced_names(), testing::Each(testing::Not(testing::EndsWith(".installing"))))
+            << "not synced before the name change of " << path;
+    };
+    const auto expect_synced_after = [&](const char* operation) {
+        EXPECT_THAT(disk_.unsynced_contents(), IsEmpty()) << "not synced after " << operation;
+        EXPECT_THAT(disk_.unsynced_names(), IsEmpty()) << "not synced after " << operation;
+    };
+
+    open(4096);
+    expect_synced_after("the first start");
+    for (std::uint64_t index = 1; index <= 30; ++index)
+        wait(append(index, index, 1, 500));
+    expect_synced_after("an append");
+
+    store::Store store;
+    fill(store, 30);
+    storage_->save(store, {{30}, {1}, founders()});
+    loop_.run_until([&] { return saves_ == 1; });
+    expect_synced_after("a snapshot");
+    storage_->compact(*saved_, LogIndex{31});
+    wait(append(31, 31, 1));
+    expect_synced_after("a compaction");
+
+    fill(store, 40);
+    raft::Effects effects;
+    effects.install = {{40}, {4}, founders()};
+    effects.chunk = raft::StoreChunk{*effects.install, 0,
+                                     std::make_shared<const std::string>(leaders_snapshot(store, {40}, 11))};
+    wait(write(std::move(effects)));
+    close();
+    EXPECT_THAT(disk_.unsynced_contents(), IsEmpty()) << "not synced after an install";
+    EXPECT_FALSE(disk_.unsynced_names().contains("data/" + snapshot_name({40})));
+}
+
 TEST_F(StorageTest, AnotherClustersSnapshotIsNotInstalled) {
     store::Store theirs;
     fill(theirs, 5);

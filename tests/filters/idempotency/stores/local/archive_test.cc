@@ -400,6 +400,57 @@ TEST(LocalManifest, NoticesEachMissingSegmentAndItsOwnDamage) {
     }
 }
 
+// A deleted segment is lost for good, so the files that replace it and the manifest must be durable by then.
+TEST_F(LocalArchive, EverythingIsSyncedBeforeASegmentIsDeleted) {
+    store_.settings.sync = config::SyncMode::kNone;
+    restart();
+    int deletions = 0;
+    disk_.before_name_change = [&](const std::string& path) {
+        if (!path.ends_with(".wal")) return;
+        ++deletions;
+        EXPECT_THAT(disk_.unsynced_contents(), testing::IsEmpty()) << "not synced before a deletion";
+        EXPECT_THAT(disk_.unsynced_names(), testing::Not(testing::Contains("/log/manifest")))
+            << "not synced before a deletion";
+    };
+    fill(0, 1000, 1000);
+    EXPECT_GT(std::exchange(deletions, 0), 0);
+
+    // On a full disk, the manifest is removed instead of replaced.
+    store_.engine->finish();
+    disk_.capacity = 0;
+    store_.time += 26h;
+    store_.pass_time(1s);
+    EXPECT_GT(deletions, 0);
+    disk_.before_name_change = nullptr;
+}
+
+TEST_F(LocalArchive, AReleaseSyncsItsPackAndTheRemovalOfLeftovers) {
+    restart();
+    fill(0, 300, 10'000);
+    // The archive does not sync the removal of a leftover file, which may contain the key too.
+    disk_.put("/log/leftover", "");
+    ASSERT_FALSE(disk_.remove("/log/leftover"));
+    ASSERT_TRUE(resolve(0, Resolution::kForceNotExecuted));
+    EXPECT_THAT(disk_.unsynced_contents(), testing::IsEmpty()) << "not synced after a release";
+    EXPECT_THAT(disk_.unsynced_names(), testing::IsEmpty()) << "not synced after a release";
+}
+
+TEST_F(LocalArchive, APacksResponsesAreSyncedBeforeItsKeysAppear) {
+    restart();
+    int packs = 0;
+    disk_.before_name_change = [&](const std::string& path) {
+        if (!path.ends_with(std::string(PackFiles::kKeys) + ".tmp")) return;
+        ++packs;
+        EXPECT_THAT(disk_.unsynced_contents(), testing::IsEmpty()) << "not synced before " << path;
+        EXPECT_THAT(disk_.unsynced_names(),
+                    testing::Each(testing::Not(testing::EndsWith(PackFiles::kResponses))))
+            << "not synced before " << path;
+    };
+    fill(0, 300, 10'000);
+    EXPECT_GT(packs, 0);
+    disk_.before_name_change = nullptr;
+}
+
 TEST_F(LocalArchive, ExpiredFilesAreDeletedOnAFullDiskWithoutReportingLoss) {
     restart();
     const std::string identity = status().identity.id;
