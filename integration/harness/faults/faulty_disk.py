@@ -8,6 +8,7 @@ part of the unsynced operations:
   * Of a file's writes and truncations since its last fdatasync, the first N survive. Individual pages or
     sectors of later writes may survive too, and the other pages or sectors keep their old bytes.
 """
+import copy
 import errno
 import mmap
 import pathlib
@@ -256,6 +257,17 @@ def mixed(old, first, beyond, rng):
     return out
 
 
+def unsynced_below(directory):
+    for name in {*directory.now, *directory.durable}:
+        inode = directory.now.get(name)
+        if inode is not directory.durable.get(name):
+            yield name
+        elif inode.directory:
+            yield from (f"{name}/{path}" for path in unsynced_below(inode))
+        elif inode.bytes_now() != inode.durable:
+            yield name
+
+
 class FaultyDisk:
     """One node's data directory, with the library's journal and control file."""
 
@@ -314,6 +326,13 @@ class FaultyDisk:
             self.virtual.replay(self.journal.read_bytes())
             self.journal.write_bytes(b"")
         self.virtual.process_ended()
+
+    def unsynced(self):
+        """Returns the paths below the root that a power loss could create, change or remove right now. The
+        process may still be running."""
+        disk = copy.deepcopy(self.virtual)
+        disk.replay(self.journal.read_bytes())
+        return set(unsynced_below(disk.top))
 
     def before_start(self):
         self.absorb()
