@@ -111,6 +111,22 @@ def test_a_reload_may_change_the_namespace_while_no_key_is_live(kind):
         assert sidecar.reload(allow="")[0] == 200
 
 
+@pytest.mark.parametrize("used", ["a", "b", "c"])
+def test_a_reload_looks_for_live_keys_in_every_affected_store(used):
+    def settings(namespace):
+        return cluster("app", app.port) + "".join(
+            keyed(name, {"path": f"/{name}"}, store=name, namespace=namespace)
+            + toml_table(f"[store.{name}]", {"kind": "memory"}) for name in "abc")
+
+    with endpoints(echo) as (app,), Sidecar(settings("old")) as sidecar:
+        first = post(sidecar, key := fresh_key(), f"/{used}")
+        status, result = sidecar.reload(settings("new"), allow="")
+        assert status == 422, result
+        (message,) = result["messages"]
+        assert f"Store {used} may hold unexpired idempotency keys" in message
+        assert_replay(post(sidecar, key, f"/{used}"), first)
+
+
 def test_a_store_that_is_down_may_hold_live_keys_but_delays_no_other_reload():
     with StoreKind("redis") as store, endpoints(echo) as (app,), serving(app, store) as sidecar:
         store.redis.kill()

@@ -257,7 +257,8 @@ OWN_NAMES = ["127.0.0.1", "127.0.0.1:9901",
              "[::1]", "[::1]:9901", "203.0.113.9", "[2001:db8::1]:80", "localhost", "LocalHost:9901",
              "pod-7.example", "POD-7.example:1", "sidecar.internal", "sidecar.internal:9901"]
 FOREIGN_NAMES = ["evil.example", "evil.example:9901", "localhost.evil.example", "127.0.0.1.evil.example",
-                 "admin", "pod-7", "1.2.3", "0x7f000001"]
+                 "pod-7.example.evil.example", "sidecar.internal.evil.example", "evil.pod-7.example",
+                 "evil.sidecar.internal", "admin", "pod-7", "1.2.3", "0x7f000001"]
 
 
 @pytest.fixture(scope="module")

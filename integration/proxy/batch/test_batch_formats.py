@@ -419,8 +419,10 @@ def test_renumber_matches_compressed_results_that_are_out_of_order(serve, coding
         [{"index": 0, "of": "a"}], [{"index": 0, "of": "b"}, {"index": 1, "of": "c"}]]
 
 
-def test_a_wrong_number_of_results_reaches_no_client(serve):
-    responses, calls = share(serve, FIELD, says(200, b'{"predictions":[1,2]}'),
+@pytest.mark.parametrize("atomic", [False, True], ids=["plain", "atomic"])
+def test_a_wrong_number_of_results_reaches_no_client(serve, atomic):
+    """The items have taken effect, so even an atomic call must not be sent again."""
+    responses, calls = share(serve, {**FIELD, "atomic": atomic}, says(200, b'{"predictions":[1,2]}'),
                              [instances(1), instances(2, 3)], first=instances(0))
     assert ([one.status for one in responses], len(calls)) == ([502, 502], 1)
 

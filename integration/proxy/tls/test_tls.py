@@ -169,6 +169,17 @@ def test_server_name_is_verified():
         assert upstream.connections[0].peer["subjectAltName"] == (("URI", WEB.name),)
 
 
+@pytest.mark.parametrize("presented", [LEDGER.name + "-test", LEDGER.name + "/test", LEDGER.name[:-1],
+                                       f"{DOMAIN}/Ledger"], ids=["longer", "child", "shorter", "case"])
+def test_a_spiffe_server_name_must_match_exactly(presented):
+    with TlsUpstream(ROOT.issue(presented)) as upstream, \
+            outbound(upstream.port, server_name=LEDGER.name) as sidecar:
+        assert sidecar.get().status == 502
+        assert not upstream.heads
+        assert sidecar.reload(to(upstream.port, tls="mutual", server_name=presented))[0] == 200
+        wait_until(lambda: sidecar.get().status == 200)
+
+
 def test_public_mode_uses_system_roots_and_sends_no_certificate():
     with TlsUpstream(UNTRUSTED.issue("127.0.0.1"),
                      asks=False) as public, TlsUpstream(asks=False) as private, \
