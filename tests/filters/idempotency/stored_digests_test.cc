@@ -111,7 +111,7 @@ class StoredKey : public testing::Test {
         };
         one_.ask(Nothing(),
                  "POST /pay/7?to=ann HTTP/1.1\r\nHost: shop:81\r\nX-Forwarded-Host: front\r\n"
-                 "Authorization: Bearer a\r\nCookie: theme=dark; session=s\r\nX-Tenant-Id: t\r\n"
+                 "Authorization: Bearer a\r\nCookie: theme=dark; session=s\r\nX-Account-Id: t\r\n"
                  "X-Shard: 3\r\nContent-Type: application/json\r\nContent-Length: 2\r\n" +
                      fields);
         one_.context.caller = "billing";
@@ -143,7 +143,7 @@ TEST_F(StoredKey, OfAClientHasAFixedInput) {
                        {"caller", "billing"}};
     Scope sender{
         {"host", "shop, front"},
-        {"credentials", "authorization: Bearer a\nconnection: 9\ncookie: session=s;\nx-tenant-id: t"}};
+        {"credentials", "authorization: Bearer a\nconnection: 9\ncookie: session=s;\nx-account-id: t"}};
     sender.insert(sender.end(), shared.begin(), shared.end());
 
     const IdempotencyKey& key = key_of("Idempotency-Key: k");
@@ -161,7 +161,7 @@ TEST_F(StoredKey, OfContentHasAFixedInput) {
     keys().mode = config::KeyMode::kContent;
     const std::string head =
         "billing\nhttp\n"
-        "authorization: Bearer a\nx-forwarded-for: \nx-shard: 3\nx-tenant-id: t\n\n"
+        "authorization: Bearer a\nx-account-id: t\nx-forwarded-for: \nx-shard: 3\n\n"
         "authorization: Bearer a\nconnection: 9\ncookie: session=s;";
     const Digest content =
         sha256(parts({"outrider fingerprint 1", "POST", head}) + present("application/json") + "{}");
