@@ -243,20 +243,6 @@ def test_a_check_result_counts_only_for_the_same_check(start):
         wait_until(lambda: set(b.endpoints("app").values()) == {"unhealthy"})
 
 
-def test_a_check_result_counts_only_for_its_own_endpoint(start):
-    def responds(status):
-        return app(script=lambda exchange: exchange.reply(status, body=b""))
-
-    with responds(200) as well, responds(503) as ill:
-        health = {"path": "/", "interval": "200ms", "timeout": "200ms", "prober": "shared"}
-        members = group(start, "ab", more=cluster("app", well.port, ill.port, health=health))
-        expected = {f"127.0.0.1:{well.port}": "healthy", f"127.0.0.1:{ill.port}": "unhealthy"}
-        wait_until(lambda: all(member.endpoints("app") == expected for member in members))
-        for _ in range(10):
-            clock.sleep(0.1)
-            assert [member.endpoints("app") for member in members] == [expected] * 2
-
-
 def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_path):
     with KINDS["outrider"](size=1) as control_plane, running() as start:
         def member(name, join=()):

@@ -53,6 +53,12 @@ TEST_F(Traces, ATrustedCallerDecidesSampling) {
     }
 }
 
+TEST_F(Traces, ANewTraceDropsTheReceivedTraceHeaders) {
+    one_.ask(*make_request_id(), "GET / HTTP/1.1\r\nHost: h\r\ntraceparent: invalid\r\ntracestate: a=b");
+    EXPECT_EQ(one_.context.request->find(http::FieldId::kTraceparent), nullptr);
+    EXPECT_EQ(one_.context.request->find(http::FieldId::kTracestate), nullptr);
+}
+
 TEST_F(Traces, ANewTraceIsSampledByItsId) {
     one_.tracing->sample = 0.25;
     int traced = 0;

@@ -191,3 +191,22 @@ def test_a_response_loses_the_headers_that_are_meant_for_the_sidecar(services, h
 def test_the_trailers_of_a_grpc_response_lose_only_outriders_headers(services):
     response = services.post("client", True, "/http2/plain", [("Content-Type", "application/grpc")])
     assert forged_names(response.trailers) == {"x-ordinary", "set-cookie"}
+
+
+def test_a_grpc_call_arrives_with_only_the_sidecars_timeout(services):
+    fields = [("Content-Type", "application/grpc"), ("grpc-timeout", "1H"), ("grpc-timeout", "forged")]
+    services.post("client", True, "/http2/plain", fields)
+    assert len([value for name, value in services.received[0] if name == "grpc-timeout"]) == 1
+    assert not forged_names(services.received[0])
+
+
+def test_a_rewritten_header_replaces_what_was_there_before():
+    rules = {"set": {"X-Forwarded-Proto": "wss", "Outrider-Service": "forged"}, "remove": ["X-Forwarded-For"]}
+    sent = [("Max-Forwards", "5"), ("Trailer", "X-Sum"),
+            ("X-Request-Id", "first"), ("X-Request-Id", "second")]
+    expected = {"Max-Forwards": [b"4"], "Trailer": [], "X-Request-Id": [b"first"],
+                "X-Forwarded-Proto": [b"wss"], "X-Forwarded-For": [], "Outrider-Service": []}
+    routes = route(cluster="app", headers={"request": rules})
+    with app() as service, Sidecar(routes + cluster("app", service.port)) as sidecar:
+        assert sidecar.get(method="OPTIONS", fields=sent).status == 200
+        assert {name: service.requests[0].all(name) for name in expected} == expected
