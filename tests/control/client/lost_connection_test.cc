@@ -16,8 +16,9 @@ using namespace test;
 // This timeout does not expire, even if the machine stalls.
 constexpr Duration kNever = 1h;
 
-const std::string kSuccess =
-    RefusingServer::http("200 OK", R"({"header":{"revision":"7"},"session":"1","TTL":"3600"})");
+// This response fits every call. A renewal expects its fields inside "result".
+const std::string kSuccess = RefusingServer::http(
+    "200 OK", R"({"header":{"revision":"7"},"session":"1","TTL":"3600","result":{"TTL":"3600"}})");
 
 // The first closes the connection, and the second makes the client close it.
 const std::string kBreaks[] = {"", "this is not HTTP\r\n\r\n"};
