@@ -30,6 +30,17 @@ def test_a_write_takes_effect_once_whichever_message_is_lost(node, link):
         assert int(stored["version"]) == writes
 
 
+def test_a_write_without_a_response_has_an_unknown_outcome():
+    control_plane = ControlPlane(1).start()
+    try:
+        with LosingLink(control_plane.nodes[0].port, silence=60) as link:
+            link.lose(lambda message: message.startswith(b"POST /v3/kv/put"))
+            done = ctl(link, "kv", "put", "k", "x")
+        assert done.returncode == 1 and "the change may have taken effect" in done.stderr, done
+    finally:
+        control_plane.stop()
+
+
 def test_a_backup_is_complete_or_absent_whichever_message_is_lost(link, tmp_path):
     backup = tmp_path / "backup"
     for done in link.each_loss(lambda: ctl(link, "snapshot", "save", backup)):

@@ -7,11 +7,11 @@ import contextlib
 import pytest
 
 from harness.faults.far_link import LosingLink
-from harness.idempotency.keyed import (SHARED, StoreKind, assert_replay, fresh_key, key_path,
-                                       keyed_body, look, post, problem_of, state_of, store_page)
+from harness.idempotency.keyed import (SHARED, StoreKind, assert_replay, fresh_key, key_path, keyed_body,
+                                       look, post, posted, problem_of, state_of, store_page, waiting)
 from harness.idempotency.redis_servers import bookings
 from harness.sidecar import Sidecar, route, wait_until
-from harness.traffic.resilience import closes, echo, endpoints
+from harness.traffic.resilience import Gate, closes, echo, endpoints
 
 TIMEOUT = 2
 # This is longer than any reconnect, and shorter than a lease. A claim that only expires does not pass.
@@ -64,17 +64,34 @@ def test_a_payment_is_executed_once_whichever_message_is_lost(store, silence):
 
 
 def test_a_write_ends_the_replays_of_its_user_whichever_message_is_lost(store):
-    with behind_link(store, idempotency={"mode": "content", "cookies": ["session"], "ttl": "100s"}) \
-            as (sidecar, link, _):
+    """Only another replica shows this, because a sidecar stops its own replays when it loses a connection."""
+    content = {"mode": "content", "cookies": ["session"], "ttl": "100s"}
+    with behind_link(store, idempotency=content) as (sidecar, link, _), \
+            behind_link(store, idempotency=content) as (other, _, _):
         user = {"fields": [("Cookie", f"session={fresh_key()}")]}
 
         def is_executed():
-            response = post(sidecar, **user)
+            response = post(other, **user)
             return response.status == 200 and not response.all("idempotent-replayed")
 
         wait_until(is_executed, RECOVERY, "the first execution")
         for _ in link.each_loss(lambda: post(sidecar, target="/cancel", **user)):
             wait_until(is_executed, RECOVERY, "the end of the replays")
+
+
+def test_a_duplicate_keeps_waiting_after_a_lost_poll(store):
+    gate, key = Gate(), fresh_key()
+    with behind_link(store, gate) as (owner, _, _), behind_link(store) as (sidecar, link, _), \
+            posted(owner, key) as first:
+        wait_until(lambda: gate.waiting)
+        with posted(sidecar, key) as duplicate:
+            wait_until(lambda: waiting(sidecar))
+            link.lose(lambda message: key.encode() in message)
+            wait_until(lambda: link.lost, what="a poll")
+            gate.open()
+            response = first.response()
+            wait_until(lambda: not waiting(sidecar), RECOVERY, "the end of the wait")
+            assert_replay(duplicate.response(), response)
 
 
 @pytest.mark.slow
@@ -110,8 +127,13 @@ def test_a_resolution_is_confirmed_only_if_it_is_stored(store):
 def test_a_claim_that_no_replica_has_confirmed_is_not_forwarded(silence):
     with StoreKind("redis") as store, \
             behind_link(store, silence=silence, wait_replicas=1) as (sidecar, link, app):
-        link.lose(lambda message: b"\r\nWAIT\r\n" in message)
-        response = post(sidecar, fresh_key())
-        assert link.lost
-        assert not app.heads, "an unconfirmed claim was forwarded"
-        problem_of(response, 503, "store")
+        def lose_wait():
+            link.lose(lambda message: b"\r\nWAIT\r\n" in message)
+            response = post(sidecar, fresh_key())
+            assert not app.heads, "an unconfirmed claim was forwarded"
+            problem_of(response, 503, "store")
+            return link.lost
+
+        assert lose_wait()
+        if not silence:
+            wait_until(lose_wait, RECOVERY, "a WAIT on the next connection")

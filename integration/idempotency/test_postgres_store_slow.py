@@ -50,7 +50,7 @@ def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
     shows that the worker has replaced that connection."""
     with sidecar_on(server.url(), operation_timeout="1s", store={"max_connections": 2}) as sidecar:
         assert_works(sidecar)
-        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
+        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'outrider.claim'")
         os.kill(pid, signal.SIGSTOP)
         key = fresh_key()
         problem_of(post(sidecar, key), 503, "store")
@@ -64,7 +64,7 @@ def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
 def test_other_keys_pass_a_frozen_process_but_the_release_of_its_claim_does_not(server):
     with sidecar_on(server.url(), operation_timeout="3s") as sidecar:
         assert_works(sidecar)
-        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
+        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'outrider.claim'")
         os.kill(pid, signal.SIGSTOP)
         key = fresh_key()
         problem_of(post(sidecar, key), 503, "store")

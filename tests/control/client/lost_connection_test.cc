@@ -98,6 +98,22 @@ TEST(LostConnection, ARevocationWithoutAResponseIsNotConfirmed) {
     EXPECT_FALSE(*confirmed);
 }
 
+TEST(LostConnection, AWatchStartsAgainWhenItsReadOrItsStreamBreaks) {
+    for (const char* path : {Rpc<v3::RangeRequest>::kPath, "/v3/watch"}) {
+        SCOPED_TRACE(path);
+        Breaking server(path, {""});
+        WatchOptions options;
+        options.cursor.range = {"k", ""};
+        options.check_timeout = 50ms;
+        // A break does not count if only the timeout of the stream reveals it.
+        int noticed = 0;
+        const Watch watch(
+            *server.client, options, [](const WatchUpdate&) {},
+            [&](const std::string& reason) { noticed += !reason.ends_with("not confirmed in time"); });
+        ASSERT_TRUE(server.run.until([&] { return noticed >= 2 && server.sent >= 2; }));
+    }
+}
+
 TEST(LostConnection, ATransactionWithoutAResponseIsAnError) {
     Breaking server(Rpc<v3::TxnRequest>::kPath, {""});
     std::optional<bool> succeeded;

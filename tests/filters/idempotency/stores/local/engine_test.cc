@@ -85,6 +85,7 @@ TEST_F(LocalEngineTest, WithoutSyncARoundDoesNotWaitForTheDisk) {
     EXPECT_TRUE(complete(1, claim(1), "one"));
     EXPECT_EQ(disk_.sync_calls(), before);
     store_.engine->finish();
+    EXPECT_TRUE(disk_.unsynced_contents().empty()) << "not synced after an orderly end";
     restart();
     EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr) << "an orderly end syncs";
 }
