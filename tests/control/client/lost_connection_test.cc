@@ -53,6 +53,8 @@ class Breaking {
         return outcome;
     }
 
+    std::vector<std::string> heads() { return server_.heads(); }
+
     std::atomic<std::size_t> sent = 0;
     http::test::LoopRun run;
     std::unique_ptr<Client> client;
@@ -112,6 +114,17 @@ TEST(LostConnection, AWatchStartsAgainWhenItsReadOrItsStreamBreaks) {
             [&](const std::string& reason) { noticed += !reason.ends_with("not confirmed in time"); });
         ASSERT_TRUE(server.run.until([&] { return noticed >= 2 && server.sent >= 2; }));
     }
+}
+
+// The control plane may have been restored from a backup while the stream was down.
+TEST(LostConnection, AWatchChecksTheRevisionBeforeItResumes) {
+    Breaking server("/v3/watch", {""});
+    WatchOptions options;
+    options.cursor.range = {"k", ""};
+    const Watch watch(*server.client, options, [](const WatchUpdate&) {});
+    ASSERT_TRUE(server.run.until([&] { return server.sent >= 2; }));
+    const auto is_read = [](const std::string& head) { return head.starts_with("POST /v3/kv/range"); };
+    EXPECT_GE(std::ranges::count_if(server.heads(), is_read), 2);
 }
 
 TEST(LostConnection, ATransactionWithoutAResponseIsAnError) {
