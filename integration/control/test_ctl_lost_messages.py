@@ -1,9 +1,13 @@
 """Loses each message between `outrider ctl` and the control plane in turn."""
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
+from harness import clock
 from harness.control.control_plane import ControlPlane, text
 from harness.faults.far_link import LosingLink
-from harness.sidecar import run
+from harness.sidecar import run, wait_until
+from harness.upstream import ScriptedUpstream
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +43,25 @@ def test_a_write_without_a_response_has_an_unknown_outcome():
         assert done.returncode == 1 and "the change may have taken effect" in done.stderr, done
     finally:
         control_plane.stop()
+
+
+@pytest.mark.slow
+def test_keepalive_fails_once_its_renewals_get_no_response():
+    def respond_once(exchange):
+        exchange.read_body()
+        if len(server.heads) == 1:
+            exchange.reply(body=b'{"result": {"ID": "1", "TTL": "1"}}')
+        else:
+            exchange.connection.close()
+
+    with ScriptedUpstream(respond_once) as server, clock.stopped(settled=False), \
+            ThreadPoolExecutor() as pool:
+        done = pool.submit(ctl, server, "--timeout", "200ms", "lease", "keepalive", 1)
+        wait_until(lambda: server.heads)
+        for _ in range(10):
+            if not done.done():
+                clock.advance(0.25)
+        assert "could not renew the lease in time" in done.result().stderr
 
 
 def test_a_backup_is_complete_or_absent_whichever_message_is_lost(link, tmp_path):
