@@ -16,8 +16,9 @@ using namespace test;
 // This timeout does not expire, even if the machine stalls.
 constexpr Duration kNever = 1h;
 
-const std::string kSuccess =
-    RefusingServer::http("200 OK", R"({"header":{"revision":"7"},"session":"1","TTL":"3600"})");
+// This response fits every call. A renewal expects its fields inside "result".
+const std::string kSuccess = RefusingServer::http(
+    "200 OK", R"({"header":{"revision":"7"},"session":"1","TTL":"3600","result":{"TTL":"3600"}})");
 
 // The first closes the connection, and the second makes the client close it.
 const std::string kBreaks[] = {"", "this is not HTTP\r\n\r\n"};
@@ -51,6 +52,8 @@ class Breaking {
         EXPECT_TRUE(run.until([&] { return outcome.has_value(); }));
         return outcome;
     }
+
+    std::vector<std::string> heads() { return server_.heads(); }
 
     std::atomic<std::size_t> sent = 0;
     http::test::LoopRun run;
@@ -95,6 +98,33 @@ TEST(LostConnection, ARevocationWithoutAResponseIsNotConfirmed) {
     lease.release([&](bool gone) { confirmed = gone; });
     ASSERT_TRUE(server.run.until([&] { return confirmed.has_value(); }));
     EXPECT_FALSE(*confirmed);
+}
+
+TEST(LostConnection, AWatchStartsAgainWhenItsReadOrItsStreamBreaks) {
+    for (const char* path : {Rpc<v3::RangeRequest>::kPath, "/v3/watch"}) {
+        SCOPED_TRACE(path);
+        Breaking server(path, {""});
+        WatchOptions options;
+        options.cursor.range = {"k", ""};
+        options.check_timeout = 50ms;
+        // A break does not count if only the timeout of the stream reveals it.
+        int noticed = 0;
+        const Watch watch(
+            *server.client, options, [](const WatchUpdate&) {},
+            [&](const std::string& reason) { noticed += !reason.ends_with("not confirmed in time"); });
+        ASSERT_TRUE(server.run.until([&] { return noticed >= 2 && server.sent >= 2; }));
+    }
+}
+
+// The control plane may have been restored from a backup while the stream was down.
+TEST(LostConnection, AWatchChecksTheRevisionBeforeItResumes) {
+    Breaking server("/v3/watch", {""});
+    WatchOptions options;
+    options.cursor.range = {"k", ""};
+    const Watch watch(*server.client, options, [](const WatchUpdate&) {});
+    ASSERT_TRUE(server.run.until([&] { return server.sent >= 2; }));
+    const auto is_read = [](const std::string& head) { return head.starts_with("POST /v3/kv/range"); };
+    EXPECT_GE(std::ranges::count_if(server.heads(), is_read), 2);
 }
 
 TEST(LostConnection, ATransactionWithoutAResponseIsAnError) {
