@@ -58,7 +58,7 @@ def in_one_batch(server, sidecar, keys):
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
             stack.enter_context(posted(sidecar, fresh_key()))
-            waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'claim'"
+            waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'outrider.claim'"
             wait_until(lambda: server.sql(waiting), DEADLINE, "the first batch")
             clients = [stack.enter_context(posted(sidecar, key, body=key.encode())) for key in keys]
             # The sidecar has one worker, so it has queued all those claims by the time it responds to this
@@ -197,7 +197,8 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
             # queue up in one batch. Its request reuses a key, so it adds no outcome of its own.
             stack.enter_context(posted(sidecar, "on.response.a", body=b"another"))
             wait_until(lambda: server.sql(f"SELECT 1 {SESSIONS} AND wait_event = 'relation' "
-                                          "AND query ~ 'claim|renew'"), DEADLINE, "the blocked batch")
+                                          "AND query ~ 'outrider.(claim|renew)'"),
+                       DEADLINE, "the blocked batch")
             for number, gate in enumerate(gates.values(), 1):
                 gate.open()
                 wait_until(lambda: sidecar.admin("/requests").body.count(b'"store"') == number)
