@@ -1,6 +1,5 @@
 #include "cli/secrets.h"
 
-#include <cerrno>
 #include <cstdio>
 #include <filesystem>
 #include <memory>
@@ -10,10 +9,10 @@
 
 #include <CLI/CLI.hpp>
 #include <fmt/format.h>
-#include <sys/stat.h>
 
 #include "base/ed25519.h"
 #include "base/secret.h"
+#include "base/wal/posix_files.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/secret_files.h"
 #include "cli/inject/inject.h"
@@ -69,8 +68,8 @@ Result<void> prepare_secrets_directory(const std::string& path) {
                    path);
     }
 
-    const int cause = ::mkdir(path.c_str(), S_IRWXU) == 0 ? 0 : errno;
-    if (cause != 0 && cause != EEXIST) return errno_error("cannot create " + path, cause);
+    if (const wal::IoError error = wal::posix_files().make_directory(path))
+        return errno_error("cannot create " + path, error.code);
 
     // The command often runs in a repository of manifests, where the values must not be committed.
     if (is_present(path + "/.gitignore")) return {};

@@ -119,22 +119,7 @@ class PosixLock final : public FileLock {
 
 class PosixFiles final : public FileSystem {
   public:
-    IoError make_directory(const std::string& path) override {
-        std::filesystem::path parent = std::filesystem::path(path).lexically_normal();
-        if (!parent.has_filename()) parent = parent.parent_path();  // strips a trailing slash
-        parent = parent.parent_path();
-        std::error_code error;
-        if (!parent.empty()) std::filesystem::create_directories(parent, error);
-        if (error) return {error.value()};
-
-        if (::mkdir(path.c_str(), S_IRWXU) != 0) {
-            if (errno != EEXIST) return last_error();
-            struct stat info = {};
-            if (::stat(path.c_str(), &info) != 0) return last_error();
-            return S_ISDIR(info.st_mode) ? IoError{} : IoError{ENOTDIR};
-        }
-        return sync_directory(parent.empty() ? "." : parent.string());
-    }
+    IoError make_directory(const std::string& path) override { return make_with_parents(path, S_IRWXU); }
 
     IoError list(const std::string& directory, std::vector<std::string>& names) override {
         DIR* stream = ::opendir(directory.c_str());
@@ -191,6 +176,27 @@ class PosixFiles final : public FileSystem {
     }
 
   private:
+    // Creates the missing parents too, with the usual permissions, and makes the name of each one durable.
+    IoError make_with_parents(const std::string& path, mode_t permissions) {
+        std::filesystem::path parent = std::filesystem::path(path).lexically_normal();
+        if (!parent.has_filename()) parent = parent.parent_path();  // strips a trailing slash
+        parent = parent.parent_path();
+        if (parent.empty()) parent = ".";
+
+        struct stat info = {};
+        if (parent.has_relative_path() && parent != "." && ::stat(parent.c_str(), &info) != 0) {
+            if (errno != ENOENT) return last_error();
+            if (const IoError error = make_with_parents(parent.string(), ACCESSPERMS)) return error;
+        }
+
+        if (::mkdir(path.c_str(), permissions) != 0) {
+            if (errno != EEXIST) return last_error();
+            if (::stat(path.c_str(), &info) != 0) return last_error();
+            return S_ISDIR(info.st_mode) ? IoError{} : IoError{ENOTDIR};
+        }
+        return sync_directory(parent.string());
+    }
+
     static std::string holder_of(const Descriptor& fd) {
         std::array<char, 24> text;
         const ssize_t n = ::pread(fd.get(), text.data(), text.size(), 0);

@@ -2,12 +2,15 @@
 
 #include <array>
 #include <cerrno>
+#include <filesystem>
 
 #include <fcntl.h>
 #include <openssl/evp.h>
 #include <openssl/rand.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+#include "base/wal/posix_files.h"
 
 namespace outrider::cli {
 
@@ -36,9 +39,13 @@ Result<void> create_secret_file(const std::string& path, const std::string& secr
     // Preset errno, because a short write means that the disk is full but does not set errno.
     errno = ENOSPC;
     const bool durable = ::write(file, line.data(), line.size()) == std::ssize(line) && ::fsync(file) == 0;
-    const int cause = errno;
+    int cause = durable ? 0 : errno;
     ::close(file);
-    if (durable) return {};
+    if (cause == 0) {
+        const std::filesystem::path directory = std::filesystem::path(path).parent_path();
+        cause = wal::posix_files().sync_directory(directory.empty() ? "." : directory.string()).code;
+    }
+    if (cause == 0) return {};
 
     ::unlink(path.c_str());
     return errno_error(context, cause);

@@ -15,7 +15,7 @@ std::string base64_of(std::string_view bytes);
 // system has no source of randomness.
 Result<std::string> new_shared_secret();
 
-// Creates a file with mode 0600, writes `secret` and a newline, and syncs the file.
+// Creates a file with mode 0600, writes `secret` and a newline, and syncs the file and its directory.
 // Fails if `path` exists. A failed write leaves no file behind.
 Result<void> create_secret_file(const std::string& path, const std::string& secret);
 

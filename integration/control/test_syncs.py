@@ -48,8 +48,8 @@ class NodeOnFaultyDisk(ControlNode):
         return [*on_disk(self.disk), *super().command()]
 
 
-def test_a_log_store_syncs_its_new_directory_and_its_keys(disk):
-    with StoreKind("log", path=str(disk.root / "keys")) as store, endpoints(echo) as (app,), \
+def test_a_log_store_syncs_its_new_directories_and_its_keys(disk):
+    with StoreKind("log", path=str(disk.root / "lib/outrider/keys")) as store, endpoints(echo) as (app,), \
             sidecar_with(store, keyed_body(app.port), environment=disk.preloaded()) as sidecar:
         assert post(sidecar, "paid").status == 200
         assert_synced(disk)
@@ -80,9 +80,14 @@ def test_a_node_syncs_its_writes_and_ctl_syncs_its_backups(disk):
 
 def test_a_new_signing_key_is_synced(disk):
     run_on(disk, "ctl", "rollout", "keygen", disk.root / "rollout.key")
-    disk.absorb()
-    assert disk.virtual.top.now["rollout.key"].durable == (disk.root / "rollout.key").read_bytes(), \
-        "not synced"
+    assert (disk.root / "rollout.key").exists()
+    assert_synced(disk)
+
+
+def test_new_secrets_and_their_directory_are_synced(disk):
+    run_on(disk, "secrets", "shop", "--dir", disk.root / "secrets")
+    assert (disk.root / "secrets/control.secret").exists()
+    assert_synced(disk)
 
 
 def test_an_overwritten_vote_is_synced():
