@@ -3,11 +3,12 @@
 The archives beside this file never change. 0.4 has the oldest data that is still readable, and 0.5 has the
 oldest PostgreSQL schema with the current version number. Add an archive for each minor release:
 
-  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 1.0
+  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 1.1
 
 An archive has these parts:
 
-  log, redis, postgres   each store's keys, with an encrypted response and content-based records
+  log, redis, postgres   each store's keys, with an encrypted response, content-based records and,
+                         since 1.0, a rejection and a corrected request
   quorum, quorum-backup  a node's directory and its backup; quorum-address is that node's address
   packs                  a log store that has moved its oldest keys from the log into packs
   rollout                a signed version, as control-plane keys and as a sidecar's node.state
@@ -37,7 +38,7 @@ from harness.sidecar import wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
 HERE = pathlib.Path(__file__).parent
-RELEASES = ["0.4", "0.5", "0.9"]
+RELEASES = ["0.4", "0.5", "0.9", "1.0"]
 STORES = ("log", "redis", "postgres")
 WRITTEN_AT = 4102444800  # 1 January 2100
 RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed
@@ -136,6 +137,18 @@ def test_encrypted_responses_and_those_of_content_mode_are_still_replayed(stored
             assert (order(sidecar, "bob").status, heads(app)) == (200, 1), "Bob has sent another write since"
 
 
+@pytest.mark.parametrize("stored", ["1.0"], indirect=True)
+@pytest.mark.parametrize("kind", STORES)
+def test_a_stored_rejection_can_be_corrected_and_a_stored_correction_cannot(stored, kind):
+    with StoreKind(kind) as store, endpoints(status(200)) as (app,):
+        load(store, stored / kind)
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            assert_is_receipt(post_as(sidecar, "corrected", body=b"amount=2"))
+            assert post_as(sidecar, "corrected").status == 422
+            assert (post_as(sidecar, "declined").status, heads(app)) == (402, 0)
+            assert (post_as(sidecar, "declined", body=b"amount=2").status, heads(app)) == (200, 1)
+
+
 def test_keys_in_packs_still_protect_their_requests(stored):
     with StoreKind("log") as store, endpoints(status(200)) as (app,):
         load(store, stored / "packs")
@@ -199,12 +212,17 @@ sends_receipt = status(201, RECEIPT, [(b"Location", b"/payments/1")])
 
 
 def write_keys(kind, directory):
-    with StoreKind(kind) as store, endpoints(closes, sends_receipt) as (broken_app, app):
+    with StoreKind(kind) as store, \
+            endpoints(closes, status(402), sends_receipt) as (broken_app, declining_app, app):
         with sidecar_with(store, keyed_body(broken_app.port)) as sidecar:
             assert post_as(sidecar, "cut").status == 502
             sidecar.stop()
+        with sidecar_with(store, keyed_body(declining_app.port)) as sidecar:
+            assert [post_as(sidecar, key).status for key in ("declined", "corrected")] == [402, 402]
+            sidecar.stop()
         with sidecar_with(store, shop_body(app.port)) as sidecar:
             assert_is_receipt(post_as(sidecar, "done"))
+            assert_is_receipt(post_as(sidecar, "corrected", body=b"amount=2"))
             assert_is_receipt(order(sidecar, "ann"))
             assert_is_receipt(order(sidecar, "bob"))
             assert_is_receipt(order(sidecar, "bob", body=b"item=2"))
