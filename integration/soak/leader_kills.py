@@ -64,14 +64,14 @@ def main(arguments):
     parser.add_argument("--kills", type=int, default=40)
     parser.add_argument("--heartbeat", default="100ms", help="default: 100ms, outrider's own")
     parser.add_argument("--election-timeout", default="500ms", help="default: 500ms, outrider's own")
-    parser.add_argument("--limit", type=float, default=None, help="seconds that none may take longer")
+    parser.add_argument("--limit", type=float, default=None, help="the longest acceptable outage, in seconds")
     options = parser.parse_args(arguments)
     took = measure(options.kills, heartbeat=options.heartbeat, election_timeout=options.election_timeout)
     for name, values in (("first node", [pair[0] for pair in took]),
                          ("both nodes", [pair[1] for pair in took])):
         print(f"heartbeat {options.heartbeat}, election {options.election_timeout}, {options.kills} kills, "
               f"{name}: median {statistics.median(values):.3f} s, max {max(values):.3f} s")
-    return 1 if options.limit and max(pair[0] for pair in took) > options.limit else 0
+    return 1 if options.limit and max(pair[1] for pair in took) > options.limit else 0
 
 
 if __name__ == "__main__":
