@@ -1,4 +1,5 @@
 """Loses each message between `outrider ctl` and the control plane in turn."""
+import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -72,3 +73,29 @@ def test_a_backup_is_complete_or_absent_whichever_message_is_lost(link, tmp_path
             backup.unlink()
         assert not list(tmp_path.iterdir()), done
     assert done.returncode == 0, done
+
+
+@pytest.mark.parametrize("framing", [b"Transfer-Encoding: chunked", b"Connection: close"],
+                         ids=["chunked", "until-close"])
+def test_a_truncated_backup_is_downloaded_from_the_next_endpoint(node, tmp_path, framing):
+    """A proxy may end a response by closing the connection. HTTP then does not reveal the truncation."""
+    with node.stream("/maintenance/snapshot") as stream:
+        stream.end_input()
+        line = json.dumps({"result": stream.next()}).encode() + b"\n"
+        while stream.next():
+            pass
+
+    def send_first_line(exchange):
+        exchange.read_body()
+        if exchange.request.target == b"/v3/maintenance/snapshot":
+            body = b"%x\r\n%s\r\n" % (len(line), line) if b"chunked" in framing else line
+            exchange.send(b"HTTP/1.1 200 OK\r\n" + framing + b"\r\n\r\n" + body)
+        exchange.connection.close()
+
+    backup = tmp_path / "backup"
+    with ScriptedUpstream(send_first_line) as broken:
+        done = run("ctl", "--endpoints", f"127.0.0.1:{broken.port},127.0.0.1:{node.port}", "snapshot", "save",
+                   backup)
+        assert b"/v3/maintenance/snapshot" in [head.target for head in broken.heads]
+    assert done.returncode == 0, f"the next endpoint was not used: {done.stderr}"
+    assert run("ctl", "snapshot", "status", backup).returncode == 0

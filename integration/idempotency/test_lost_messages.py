@@ -28,10 +28,10 @@ def store(request):
 
 
 @contextlib.contextmanager
-def behind_link(store, script=echo, silence=0, idempotency=None, **settings):
+def behind_link(store, script=echo, silence=0, last_error=b"", idempotency=None, **settings):
     """Yields a sidecar, its link to the store, and its service."""
     port = (store.redis or store.postgres).port
-    with LosingLink(port, silence) as link, endpoints(script) as (app,):
+    with LosingLink(port, silence, last_error) as link, endpoints(script) as (app,):
         table = store.table(operation_timeout=f"{TIMEOUT}s", **settings)
         table = table.replace(f":{port}/", f":{link.port}/")
         body = keyed_body(app.port, idempotency, match={"path": "/pay"})
@@ -47,20 +47,35 @@ def final_response(sidecar, key, **request):
     return wait_until(attempt, RECOVERY, "a final response")
 
 
+def assert_each_payment_is_executed_once(sidecar, link, app):
+    def pay():
+        key = fresh_key()
+        return key, post(sidecar, key)
+
+    for key, first in link.each_loss(pay):
+        if first.status != 200:
+            problem_of(first, 503, "store")
+            assert bookings(app)[key] == 0
+            first = final_response(sidecar, key)
+        assert_replay(final_response(sidecar, key), first)
+        assert bookings(app)[key] == 1
+
+
 @pytest.mark.parametrize("silence", SILENCES)
 def test_a_payment_is_executed_once_whichever_message_is_lost(store, silence):
     with behind_link(store, silence=silence, idempotency={"in_flight": "conflict"}) as (sidecar, link, app):
-        def pay():
-            key = fresh_key()
-            return key, post(sidecar, key)
+        assert_each_payment_is_executed_once(sidecar, link, app)
 
-        for key, first in link.each_loss(pay):
-            if first.status != 200:
-                problem_of(first, 503, "store")
-                assert bookings(app)[key] == 0
-                first = final_response(sidecar, key)
-            assert_replay(final_response(sidecar, key), first)
-            assert bookings(app)[key] == 1
+
+@pytest.mark.slow
+@pytest.mark.parametrize("store", ["postgres"], indirect=True)
+def test_a_payment_is_executed_once_whenever_postgres_ends_the_session(store):
+    """A fatal error does not prove a rollback, because the server or a pooler may send it after a commit."""
+    fields = b"SFATAL\0VFATAL\0C57P01\0Mterminating connection due to administrator command\0\0"
+    error = b"E" + (4 + len(fields)).to_bytes(4, "big") + fields
+    with behind_link(store, last_error=error, idempotency={"in_flight": "conflict"}) as (sidecar, link, app):
+        assert_each_payment_is_executed_once(sidecar, link, app)
+        sidecar.wait_for_log("failed with SQLSTATE 57P01")
 
 
 def test_a_write_ends_the_replays_of_its_user_whichever_message_is_lost(store):

@@ -96,11 +96,11 @@ class LosingLink(FarLink):
 
     A message is whatever one read returns. The relay then closes that connection. With `silence`, it keeps
     the connection open instead, passes nothing more in that direction, and advances the clock by that many
-    seconds.
+    seconds. The client receives the bytes `last_error` just before the relay closes its connection.
     """
 
-    def __init__(self, to, silence=0):
-        self.silence, self.lock = silence, threading.Lock()
+    def __init__(self, to, silence=0, last_error=b""):
+        self.silence, self.last_error, self.lock = silence, last_error, threading.Lock()
         self.lose(None)
         super().__init__(to, round_trip=0, rate=float("inf"))
 
@@ -137,6 +137,9 @@ class LosingLink(FarLink):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (message := source.recv(1 << 20)) and not self._loses(message):
                 sink.sendall(message)
+            if message and self.last_error:
+                client = source if source.getsockname()[1] == self.port else sink
+                client.sendall(self.last_error)
             if message and self.silence:
                 clock.advance(self.silence)
                 while source.recv(1 << 20):
@@ -144,3 +147,35 @@ class LosingLink(FarLink):
         for end in source, sink:
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
+
+
+class StallingLink(FarLink):
+    """A relay without delay that makes chosen calls time out, while other connections keep working.
+
+    After a chosen message, the connection stays open but passes nothing more in that direction. `stalled`
+    lists the times of these messages.
+    """
+
+    def __init__(self, to):
+        self.parts, self.stalled = (), []
+        super().__init__(to, round_trip=0, rate=float("inf"))
+
+    def stall(self, *parts):
+        """Chooses every message that contains all of these strings."""
+        self.parts = parts
+
+    def heal(self):
+        self.parts = ()
+
+    def _carry(self, source, sink):
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while message := source.recv(1 << 20):
+                if (parts := self.parts) and all(part.encode() in message for part in parts):
+                    self.stalled.append(clock.now())
+                    break
+                sink.sendall(message)
+            while source.recv(1 << 20):
+                pass
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)

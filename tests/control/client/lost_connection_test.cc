@@ -23,11 +23,15 @@ const std::string kSuccess = RefusingServer::http(
 // The first closes the connection, and the second makes the client close it.
 const std::string kBreaks[] = {"", "this is not HTTP\r\n\r\n"};
 
+// This response never ends, and its connection stays open.
+const std::string kUnfinished = "HTTP/1.1 200 OK\r\n";
+
 // Runs a client against a server that gives these responses to the requests for `path`. All other requests
 // succeed.
 class Breaking {
   public:
-    Breaking(const std::string& path, std::vector<std::string> responses, Duration call_timeout = kNever)
+    Breaking(const std::string& path, std::vector<std::string> responses, Duration call_timeout = kNever,
+             Duration attempt_timeout = kNever)
         : server_([this, path, responses = std::move(responses)](int, const std::string& head) {
               if (!head.starts_with("POST " + path)) return kSuccess;
               const std::size_t turn = sent++;
@@ -36,7 +40,8 @@ class Breaking {
         ClientOptions options;
         options.endpoints = {server_.endpoint()};
         options.call_timeout = call_timeout;
-        options.attempt_timeout = options.connect_timeout = kNever;
+        options.attempt_timeout = attempt_timeout;
+        options.connect_timeout = kNever;
         options.backoff = {.first = 1ms, .max = 10ms};
         client = std::make_unique<Client>(run.loop(), options);
     }
@@ -79,6 +84,16 @@ TEST(LostConnection, OnlyACallThatIsSafeToRepeatIsSentAgain) {
     expect_after_each_break<v3::PutRequest>({.once = true}, Outcome::kOk, 2);
     expect_after_each_break<v3::PutRequest>({}, Outcome::kUnknown, 1);
     expect_after_each_break<v3::DeleteRangeRequest>({}, Outcome::kUnknown, 1);
+}
+
+// A new session would not recognize the write as a duplicate of the attempt that timed out.
+TEST(LostConnection, AWriteThatTimedOutIsNotRepeatedInANewSession) {
+    const api::HttpResponse expired = api::refuse(store::Status::kSessionUnknown);
+    const std::string refusal =
+        RefusingServer::http(std::to_string(expired.status) + " Refused", expired.body);
+    Breaking server(Rpc<v3::PutRequest>::kPath, {kUnfinished, refusal}, kNever, /*attempt_timeout=*/50ms);
+    EXPECT_EQ(server.outcome_of(v3::PutRequest(), {.once = true}), Outcome::kUnknown)
+        << "the attempt that timed out may have taken effect";
 }
 
 TEST(LostConnection, ALeaseWhoseGrantWasNotAcknowledgedIsAdopted) {

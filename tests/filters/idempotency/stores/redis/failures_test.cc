@@ -190,6 +190,71 @@ TEST(RedisFailures, ARetryDoesNotInvalidateTheReportThatRestoresItsKey) {
     EXPECT_NE(retry.as<Replay>(), nullptr);
 }
 
+// Keeps the server paused from before `send` runs until a command has timed out. The connection stays open,
+// so Redis then executes whatever was sent in reaction to the timeout.
+void time_out_once(RedisServer& server, LoopRun& run, const std::function<void()>& send) {
+    const LogText log;
+    server.pause();
+    run.in_event(send);
+    EXPECT_TRUE(run.until([&] {
+        run.loop().post([] {});  // keeps the loop awake
+        return log.count("is not responding within operation_timeout") != 0;
+    }));
+    server.resume();
+}
+
+config::StoreSettings impatient_settings_for(const RedisServer& server) {
+    config::StoreSettings settings = settings_for(server);
+    settings.operation_timeout = 1s;
+    return settings;
+}
+
+TEST(RedisFailures, ARetryFailsIfTheReportThatRestoresItsKeyTimesOut) {
+    RedisServer server;
+    Worker worker(impatient_settings_for(server));
+    TestCall first, retry;
+    worker.asked(first, "k");
+    server.ask({"FLUSHALL"});
+    time_out_once(server, worker.run, [&] {
+        worker.client->settle(first, digest("k"), first.owner(), completed_with("kept"));
+        worker.client->claim(retry, request_of("k"), {}, worker.run.loop().now());
+    });
+    ASSERT_TRUE(worker.run.until([&] { return retry.results == 1; }));
+    EXPECT_EQ(retry.as<Forward>(), nullptr) << "the request was executed twice";
+    EXPECT_NE(retry.as<StoreFailed>(), nullptr) << "the deferred claim was sent";
+}
+
+TEST(RedisFailures, AFormatCheckThatTimesOutAdmitsNoClaim) {
+    RedisServer server;
+    server.ask({"HSET", "outrider:generation", "format", "4"});
+    Worker worker(impatient_settings_for(server), /*wait=*/false);
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->format == RedisFormat::kOther; }));
+    TestCall call;
+    time_out_once(server, worker.run,
+                  [&] { worker.client->claim(call, request_of("k"), {}, worker.run.loop().now()); });
+    ASSERT_TRUE(worker.run.until([&] { return call.results == 1; }));
+    EXPECT_NE(call.as<StoreFailed>(), nullptr);
+    EXPECT_EQ(server.ask({"KEYS", "*"}), server.ask({"KEYS", "outrider:generation"}))
+        << "a store in another format was modified";
+}
+
+// Without the reply to INFO, the status would show a working store that has no risks and uses no memory.
+TEST(RedisFailures, AStatusQueryThatTimesOutIsReportedAlthoughRedisRecovers) {
+    RedisServer server;
+    LoopRun run;
+    const auto store = make_redis_store(impatient_settings_for(server), run.loop(), {});
+    std::optional<StoreStatus> status;
+    const auto ask = [&] { store->status([&](StoreStatus said) { status = std::move(said); }); };
+    run.in_event(ask);
+    ASSERT_TRUE(run.until([&] { return status.has_value(); }));
+    ASSERT_TRUE(status->ok) << status->problem;
+
+    status.reset();
+    time_out_once(server, run, ask);
+    ASSERT_TRUE(run.until([&] { return status.has_value(); }));
+    EXPECT_FALSE(status->ok) << "the status hides that INFO got no reply";
+}
+
 TEST(RedisFailures, AClaimAfterAReconnectWaitsForTheCheckOfTheFormat) {
     const RedisServer server;
     Worker worker(settings_for(server));

@@ -111,6 +111,17 @@ TEST(RedisSentinel, AWorkingMasterIsKeptWhenAllSentinelsAreGone) {
     worker.book("k");
 }
 
+// One of two Sentinels is not a majority, so the first choice waits until the other one has failed.
+TEST(RedisSentinel, ASentinelThatNeverRepliesCountsAsFailed) {
+    const RedisServer master;
+    RedisServer frozen = RedisServer::sentinel({monitor_line(master)});
+    const RedisServer working = RedisServer::sentinel({monitor_line(master)});
+    frozen.pause();
+    Follower worker(settings_of({frozen.address(), working.address()}, "payments"));
+    ASSERT_TRUE(worker.becomes_ready()) << "the store still waits for the frozen Sentinel";
+    worker.book("k");
+}
+
 TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     const LogText log;
     RedisServer master;
