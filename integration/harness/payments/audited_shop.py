@@ -19,7 +19,7 @@ import pathlib
 from harness import Process, free_port, json_lines, node_environment
 from harness.idempotency.keyed import listed
 from harness.payments.audit import Execution
-from harness.sidecar import ask
+from harness.sidecar import ask, wait_until
 from harness.wire import ProtocolError, RawClient
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -30,6 +30,8 @@ UNIQUE_INDEX = "CREATE UNIQUE INDEX ON bookings (payment)"
 SERVERS = {"node": ["node", HERE / "audited_shop.js"],
            "sync": ["gunicorn", "--workers", "3", "audited_shop_wsgi"],
            "threads": ["gunicorn", "--workers", "2", "--threads", "4", "audited_shop_wsgi"]}
+# These are TCP states as /proc/net/tcp spells them.
+ESTABLISHED, LISTEN = "01", "0A"
 
 
 class AuditedShop(Process):
@@ -58,12 +60,22 @@ class AuditedShop(Process):
         except (OSError, ProtocolError):
             return False
 
-    def unread_connections(self):
-        """Counts the shop's connections that have unread bytes (proc_net(5))."""
+    def kill(self):
+        """Also waits for gunicorn's workers. They can outlive their master by a moment, and a payment that is
+        sent to them in that moment would be interrupted after the recorded end of the kill."""
+        super().kill()
+        wait_until(lambda: not any(state in (ESTABLISHED, LISTEN) for state, _ in self.sockets()),
+                   what="the end of the shop's workers")
+
+    def sockets(self):
+        """Returns the state and the number of unread bytes of each of the shop's sockets (proc_net(5))."""
         rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+        return [(state, int(queues[9:], 16)) for _, local, _, state, queues, *_ in rows
+                if local.endswith(f":{self.port:04X}")]
+
+    def unread_connections(self):
         # A peer's FIN counts as one byte.
-        return sum(local.endswith(f":{self.port:04X}") and state != "0A" and int(queues[9:], 16) > 1
-                   for _, local, _, state, queues, *_ in rows)
+        return sum(state != LISTEN and unread > 1 for state, unread in self.sockets())
 
 
 def executions_of(shops):
