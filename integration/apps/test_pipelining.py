@@ -10,7 +10,7 @@ import pytest
 from apps.real_servers import COMMANDS, PATH, Server, replace_in_files
 from harness import clock
 from harness.guide_text import Section
-from harness.sidecar import Sidecar, ask
+from harness.sidecar import ConfigText, Sidecar, ask
 from harness.traffic.resilience import endpoint_of
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
@@ -66,13 +66,13 @@ def read_items(sidecar, seed):
 
 # The sidecar turns pipelining off if it is slower, which could hide a bug. With a single connection, the
 # sidecar cannot do that.
-@pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["guide", "one connection"])
+@pytest.mark.parametrize("more", ["", "connections = 1"], ids=["guide", "one connection"])
 @pytest.mark.parametrize("name", [*COMMANDS, "go", *FAULTY])
 def test_each_client_gets_its_own_response(name, more, rng):
     with make_server(name) as server:
         # The harness adds the listener, on a free port.
-        text = GUIDE[GUIDE.index("[[route]]"):]
-        text = text.replace(":3000", f":{server.port}").replace("mode =", more + "mode =")
+        text = ConfigText(GUIDE[GUIDE.index("[[route]]"):]).replace(":3000", f":{server.port}")
+        text = text.replace("pipelining = {}", f"pipelining = {{{more}}}")
         with Sidecar(text) as sidecar, \
                 concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
             results = sum(pool.map(read_items, [sidecar] * CLIENTS, rng.sample(range(10**6), CLIENTS)), [])
