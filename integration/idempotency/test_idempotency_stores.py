@@ -485,7 +485,8 @@ def test_a_log_of_another_version():
     with filled_log(1) as (store, segment, _, _):
         flip(segment, 8)
         said = refused_start(store)
-        assert segment.name in said and "version" in said and "*.wal" not in said, said
+        assert segment.name in said and "Start the version of Outrider that wrote" in said, said
+        assert "damaged" not in said, said
 
 
 def test_a_damaged_log_is_served_and_kept_with_an_alert():

@@ -229,4 +229,4 @@ def test_a_redis_that_takes_no_writes_still_counts_unknown_outcome_keys(backend,
         server.ask("SADD", "outrider:v3:open", "outrider:v3:{000}k:" + "0" * 64)  # an expired key
         server.ask("CONFIG", "SET", "min-replicas-to-write", "1")
         page = store_page(sidecar)
-        assert page["unknown"] == 0 and "permissions" not in str(page), page
+        assert page["unknown"] == 0 and "grant this user" not in str(page), page

@@ -296,7 +296,8 @@ def test_a_mistake_in_a_command_leads_to_the_fix():
     ("listener", "port = 8080", "[cluster.health]"),
     ("retry", 'methods = ["POST"]', "[route.match]"),
     ("cluster", 'timeout = "5s"', "[cluster.health]"),
-    ("route", "callers = []", "omit")])
+    ("route", "callers = []", "omit"),
+    ("route", "callers = []", "remove")])
 def test_a_hint_does_not_mislead(errors, table, lines, misleading):
     said = errors(table, lines)
     assert said and misleading not in said
