@@ -15,7 +15,7 @@ from apps.batch_servers import (MODELS, START_SECONDS, ClickHouse, ClickHouseWit
                                 InfluxDB, InfluxDBVersion2, MLflow, VictoriaMetrics, send)
 from harness import Process, free_port, node_environment, not_applicable
 from harness.clock import DEADLINE
-from harness.sidecar import Sidecar, wait_until
+from harness.sidecar import ConfigText, Sidecar, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
@@ -72,11 +72,18 @@ class Front(Sidecar):
     set, entering the context sends that first request.
     """
 
-    def __init__(self, server, more="", form="JSONCompactEachRow"):
+    def __init__(self, server, more="", form=None):
         self.server, self.more, self.calls_before = server, more, 0
-        super().__init__("", listeners=lambda _: server.guide("toml", self.port)
-                         .replace("{ format", "{ " + more + "format").replace("JSONCompactEachRow", form)
-                         .replace("[route.batch]\n", "[route.batch]\n" + more.replace(", ", "\n")))
+
+        def config(_):
+            text = ConfigText(server.guide("toml", self.port))
+            if form:
+                text = text.replace("JSONCompactEachRow", form)
+            if "[route.batch]\n" in text:
+                return text.replace("[route.batch]\n", "[route.batch]\n" + more.replace(", ", "\n"))
+            return text.replace("{ format", "{ " + more + "format")
+
+        super().__init__("", listeners=config)
 
     def __enter__(self):
         super().__enter__()

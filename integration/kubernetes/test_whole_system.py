@@ -17,7 +17,7 @@ from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_dir
 from harness.kubernetes.load import Load
 from harness.protocols.pki import ROOT
 from harness.guide_text import Section
-from harness.sidecar import wait_until
+from harness.sidecar import ConfigText, wait_until
 
 IMAGE = "registry.example/outrider:1.0.0-rc.1"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
@@ -65,7 +65,7 @@ class Operator:
 
     def install(self, options):
         chart, secrets, inject = Section(PAGE, "Install the Helm chart").commands
-        self.run(chart, secrets, inject.replace(" | ", f" {options} | "))
+        self.run(chart, secrets, ConfigText(inject).replace(" | ", f" {options} | "))
         self.control_plane.rollout("statefulset/outrider-control")
         self.shop.rollout("deployment/shop")
 
@@ -81,7 +81,7 @@ class Operator:
         guide, file = Section(PAGE, "Roll out a config version"), self.directory / "sidecar.toml"
         fetch_file, forward_port, apply = guide.commands
         self.run(fetch_file)
-        file.write_text(file.read_text().replace("[[route]]", guide.blocks[0] + "[[route]]", 1))
+        file.write_text(ConfigText(file.read_text()).replace("[[route]]", guide.blocks[0] + "[[route]]", 1))
         # Wait for the first line from `kubectl port-forward`, as a user would.
         output = self.run(forward_port.replace("&", ">forwarding &"),
                           "until [ -s forwarding ]; do kill -0 $!; sleep 1; done", apply)
