@@ -336,6 +336,7 @@ def test_unknown_clients_on_the_peer_port_do_no_harm(control_plane):
     node.put("still", "here")
     for connection in idle:
         connection.close()
+    node.wait_for_log("not an outrider node")
     observed = [line for line in node.log(None).splitlines() if "not an outrider node" in line]
     # The warning is logged at most once every 30 s.
     assert (len(observed) == 1 and " warning control.peer_listen: closed the connection from 127.0.0.1:"

@@ -81,7 +81,8 @@ def test_a_wiped_initial_member_cannot_rejoin(control_plane, peers):
         assert "remove the member and add it again with an empty" in said
         assert "this node is" not in said  # it never became a candidate or a follower
     control_plane.nodes.remove(lost)
-    assert any(f"node {lost.node_name} has a new log" in node.log(None) for node in others)
+    wait_until(lambda: any(f"node {lost.node_name} has a new log" in node.log(None) for node in others),
+               what="a member to log the rejection")
     leader = control_plane.leader()
     leader.put("without it", "2")
     assert all(node.range("kept") == {"kept": "1"} for node in others)

@@ -98,6 +98,7 @@ def test_credentials_protect_nothing_and_the_log_says_so_once():
         assert session(ours) == session(theirs)
         assert ours.get("a") == "b"
         assert ours.ok("/v3/auth/status", {}) == {}
+        ours.members[0].wait_for_log("also serves unauthenticated clients")
         log = ours.members[0].log(None)
         assert log.count("also serves unauthenticated clients") == 1 and "sesame" not in log
 

@@ -121,7 +121,9 @@ def test_an_idle_sidecar_writes_nothing(service):
     before = service.control_plane.revision()
     clock.sleep(12)
     # On an overloaded machine, the sidecar may lose its lease and register again, which is a write.
-    assert service.control_plane.revision() == before or "the registration has ended" in one.log(None)
+    if service.control_plane.revision() != before:
+        wait_until(lambda: "the registration has ended" in one.log(None),
+                   what="a lost lease that explains the idle sidecar's write")
 
 
 def test_hostile_text_is_escaped_for_the_terminal(service):

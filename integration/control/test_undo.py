@@ -111,6 +111,8 @@ def test_abort_ends_the_canary_phase_and_a_late_undo_changes_nothing(service):
 def test_a_dry_run_asks_all_and_changes_nothing(service):
     sidecars = service.start(says("own") + STORE, size=2)
     service.apply(KEYED + says("one"), "--now").ends(0)
+    for one in sidecars:
+        one.wait_for_log("serving version 1 ")
 
     def state():
         return (service.keys("rollouts"), service.keys("versions"), service.words(),

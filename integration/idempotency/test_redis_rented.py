@@ -118,11 +118,13 @@ def test_redis_that_may_lose_keys_raises_an_alert_unless_the_loss_is_accepted(ba
             for name, risks in {"forgetful": ["maxmemory-policy is volatile-lru", "no append-only file"],
                                 "accepted": [], "safe": [], "blind": ["allow this user to run INFO"]}.items():
                 assert_works(sidecar, name)
-                logged = [line for line in sidecar.log(None).splitlines() if f"store {name}: Redis" in line]
                 page = store_page(sidecar, name)
                 assert page["ok"] == (not risks), page
                 for risk in risks:
-                    assert risk in str(page) and any(risk in line for line in logged), (page, logged)
+                    assert risk in str(page), page
+                    wait_until(lambda: any(f"store {name}: Redis" in line and risk in line
+                                           for line in sidecar.log(None).splitlines()),
+                               what=f"{risk!r} in the log")
 
 
 def test_a_list_of_independent_servers_is_refused(backend, upstream):

@@ -112,7 +112,7 @@ def test_a_cluster_without_endpoints_says_why(namespace):
         write_slice(namespace, "a", {"http": 8080, "metrics": 9090})
         await_failure(sidecar, "use one of the Service's ports: http (8080), metrics (9090)")
         assert ports_of(sidecar) == []
-        assert "http (8080)" in sidecar.log()
+        sidecar.wait_for_log("http (8080)")
         assert sidecar.reload(calling("ledger:metrics"))[0] == 200
         await_ports(sidecar, 9090)
         await_no_failure(sidecar)
@@ -126,7 +126,7 @@ def test_an_alert_has_the_missing_rule(namespace, rules):
                                     if "this rule" in one["what"]], TIMEOUT, "the alert")[0]
         assert f"Role in the namespace {namespace.name}" in alert
         printed = alert.partition("this rule: ")[2]
-        assert printed in sidecar.log()
+        sidecar.wait_for_log(printed)
         namespace.kubectl("patch", "role", "caller", "-p", f"rules: [{printed}]")
         assert namespace.server.get(namespace.path("roles", "caller"))["rules"] == RULES
         await_no_failure(sidecar)

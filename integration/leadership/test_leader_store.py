@@ -72,7 +72,7 @@ def test_leadership_goes_to_the_only_member_with_a_store(control_plane, store):
         other.link.cut()
         assert group.leader(besides=[leader]) is good
         assert [append_with_key(sidecar) for sidecar in group.sidecars] == [200] * 3
-        assert "has lost access to its key store" in leader.log(None)
+        leader.wait_for_log("has lost access to its key store")
 
         # If no member has a working store, the group must still elect a leader.
         good.kill()

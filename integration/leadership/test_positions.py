@@ -90,6 +90,8 @@ def test_stale_members_lead_only_by_force(group):
     group.start(better)
     wait_until(lambda: better.admin("/ready").status == 200)
     assert command in alert(better, "all members are more than max_staleness behind")["action"]
+    for sidecar in worse, better:
+        sidecar.wait_for_log("there is no leader, because")
     assert not any("this sidecar is the leader" in sidecar.log().rpartition("there is no leader, because")[2]
                    for sidecar in (worse, better))
 

@@ -22,6 +22,7 @@ def test_it_leads_again_until_a_replica_has_its_last_write():
         # member's position.
         old, stale, good = settle(group)
         write_without(old, stale, good)
+        old.wait_for_log("this sidecar is the leader")
         with blocked(listener_of(old)):
             before = terms(old)
             wait_until(lambda: terms(old) > before, 30, "another term")

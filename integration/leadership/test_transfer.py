@@ -7,7 +7,8 @@ import pytest
 
 from harness.clock import DEADLINE
 from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
-from harness.leadership.ledger_group import Group, SlowLedger, Writers, append, ctl, may_lead, settle
+from harness.leadership.ledger_group import (Group, SlowLedger, Writers, append, ctl, may_lead, settle,
+                                             token_of)
 from harness.sidecar import wait_until
 
 on_each_backend = on_backends(MEMBERS, ETCD.marked("slow"), OUTRIDER.marked("slow"))
@@ -16,6 +17,12 @@ on_each_backend = on_backends(MEMBERS, ETCD.marked("slow"), OUTRIDER.marked("slo
 def term(sidecar):
     view = sidecar.json("/leader/ledger")
     return view["state"], view["token"], sidecar.log().count("is handing over leadership")
+
+
+def logged_term(leader):
+    """Like `term`, but first waits until the log has the current term, and therefore all earlier ones."""
+    leader.wait_for_log(f"this sidecar is the leader, with token {token_of(leader)}\n")
+    return term(leader)
 
 
 def new_writers(group):
@@ -56,7 +63,7 @@ def test_a_follower_asks_for_any_other_leader(group):
 @pytest.mark.slow
 def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
     leader, asked, other = settle(group)
-    before = term(leader)
+    before = logged_term(leader)
 
     def refusal(*words):
         result = ctl(asked, "transfer", "ledger", *words)
@@ -95,7 +102,7 @@ def test_a_failed_member_leads_only_if_all_are_failed(group):
         old.admin("/health/fail", "POST")
         assert group.leader(besides=(old,)) is third
         wait_until(lambda: third.ledger.writes and third.json("/leader/ledger")["state"] == "leading")
-        before = term(third)
+        before = logged_term(third)
         third.admin("/health/fail", "POST")
         wait_until(lambda: not may_lead(old))
         assert append(old, b"all are failed").status == 200

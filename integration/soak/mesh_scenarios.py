@@ -145,6 +145,7 @@ def two_processes_of_one_name_never_both_lead(network, start):
     end = clock.now() + 7
     wait_until(lambda: leader() in others and clock.now() > end, 40, "the lead of another member")
     for one in others:
+        one.wait_for_log(f"two processes are running as member {first.member}")
         line, = (line for line in one.log().splitlines()
                  if f"two processes are running as member {first.member}" in line)
         assert f"{links.address(first.machine.number)}:7000" in line and f"{links.address(4)}:7000" in line

@@ -301,8 +301,8 @@ def test_a_bad_file_on_sighup_changes_nothing(upstream):
         assert sidecar.generation() == 1
         assert re.search(rb"^outrider_config_rejected_total 2$", sidecar.admin("/metrics").body, re.M)
         assert re.search(rb"^outrider_config_generation 1$", sidecar.admin("/metrics").body, re.M)
-        log = sidecar.log()
-        assert "did you mean 'timeout'" in log and "did you mean 'app'" in log, "every reason is logged"
+        sidecar.wait_for_log("did you mean 'timeout'")  # every reason is logged, not only the first
+        sidecar.wait_for_log("did you mean 'app'")
         sidecar.config.unlink()
         sidecar.signal(signal.SIGHUP)
         wait_until(lambda: sidecar.rejected() == 3, 10, "the refusal of a missing file")

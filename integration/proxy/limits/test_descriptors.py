@@ -34,6 +34,7 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
         for client in clients:
             client.send(request_bytes("/held"))
         wait_until(lambda: descriptors() >= limit - 70, 10, "the end of the shared descriptors, or nearly")
+        sidecar.wait_for_log("serves with")  # the startup lines must not count as lines about the flood
         before = len(sidecar.log(limit=None).splitlines())
         flood = []
         for _ in range(20):
@@ -49,6 +50,7 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
             for port in (sidecar.admin_port, sidecar.status_port):
                 assert sidecar.admin("/live", port=port).status == 200
             assert descriptors() <= limit
+        sidecar.wait_for_log("out of file descriptors")
         lines = sidecar.log(limit=None).splitlines()
         assert sum("out of file descriptors" in line for line in lines) == 1, lines
         assert len(lines) - before < 10, lines[before:]
