@@ -29,7 +29,9 @@ function(outrider_add_test name)
     set(seconds 1800)
   endif()
   add_test(NAME ${name} ${only} COMMAND ${ENTRY_COMMAND} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
-  set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${seconds})
+  # GoogleTest succeeds if its filter matches nothing, for example after a test was renamed.
+  set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${seconds}
+                                          FAIL_REGULAR_EXPRESSION "Running 0 tests from")
 endfunction()
 
 # outrider_test(NAME [THREADS] LINKS… [SECOND PATTERN…] [LONG PATTERN…]): one GoogleTest program of every

@@ -194,7 +194,7 @@ TEST(CanaryAnalysis, RollsBackAtMostOneOf400HealthyCanaryPhasesWithBursts) {
     int undone = 0;
     for (int i = 0; i < count; ++i)
         undone += with_three_canaries(bursts, random.next(), at_full_size() ? 30 : 6).committed() ? 0 : 1;
-    std::printf("%d of %d healthy trials are undone\n", undone, count);
+    std::printf("%d of %d healthy canary phases are rolled back\n", undone, count);
     EXPECT_LE(undone, count / 400);
     undone = 0;
     for (int i = 0; i < count; ++i)

@@ -160,7 +160,8 @@ TEST(RouteAnalysis, RollsBackAtMostOneOf400HealthyCanaryPhasesWith1500Routes) {
         undone += outcome.committed() ? 0 : 1;
         delayed += outcome.second > 90 ? 1 : 0;
     }
-    std::printf("%d of %d healthy trials are undone, and %d take over 90 s\n", undone, count, delayed);
+    std::printf("%d of %d healthy canary phases are rolled back, and %d take over 90 s\n", undone, count,
+                delayed);
     EXPECT_LE(undone, count / 400);
 }
 
