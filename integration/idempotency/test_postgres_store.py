@@ -269,7 +269,8 @@ def test_an_upgrade_of_the_schema_under_load_fails_no_payment_and_takes_effect(s
     assert server.sql("SELECT value FROM outrider.seen") == [("off",)], "only the new schema saves this flush"
 
 
-@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+@pytest.mark.parametrize("pooled", [pytest.param(False, id="direct"),
+                                    pytest.param(True, id="pgbouncer", marks=pytest.mark.needs("pgbouncer"))])
 def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(server, pooled):
     def has_alert():
         return b"the schema of an earlier release" in sidecar.admin("/overview").body
@@ -294,7 +295,8 @@ def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(se
         wait_until(has_alert, DEADLINE, "the alert's return", 0.2)
 
 
-@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+@pytest.mark.parametrize("pooled", [pytest.param(False, id="direct"),
+                                    pytest.param(True, id="pgbouncer", marks=pytest.mark.needs("pgbouncer"))])
 def test_a_correction_is_executed_once_if_the_database_keeps_only_the_first_claim(server, pooled):
     def script(exchange):
         if len(sidecar.app.heads) == 1:
