@@ -96,9 +96,8 @@ int serve(std::string config_path, std::optional<std::string> text) {
     const std::vector<std::string> problems =
         server.start([&server] { return std::make_unique<proxy::Admin>(server); });
     if (!problems.empty()) {
-        // Write each line with one call. fprintf may split it, and the log's thread could write in between.
         for (const std::string& problem : problems)
-            std::fputs((problem + "\n").c_str(), stderr);
+            std::fprintf(stderr, "%s\n", problem.c_str());
         std::fflush(nullptr);
         flush_log();
         // Exit without running destructors, because a partly started server cannot be shut down cleanly.

@@ -677,9 +677,17 @@ int CommandLine::run(int argc, char** argv) {
     return code_;
 }
 
+// Makes each line of stderr one write. Without a buffer, fprintf may write a line in pieces, and the log's
+// thread could write in between.
+void buffer_stderr_by_line() {
+    static char buffer[BUFSIZ];
+    std::setvbuf(stderr, buffer, _IOLBF, sizeof buffer);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
+    buffer_stderr_by_line();
     outrider::uv::block_rotation_signal();  // musl has no .preinit_array
     outrider::set_expect_aborts(outrider::is_sanitized_build());
     cli::use_built_in_name_services();

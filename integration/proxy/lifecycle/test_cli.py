@@ -388,6 +388,23 @@ def test_run_writes_its_access_log_to_stdout_and_everything_else_to_stderr(writt
         child.wait()
 
 
+@pytest.mark.parametrize("command", ["run", "control"])
+def test_a_startup_error_is_one_write(command, written):
+    """Otherwise, a line of the log can appear in the middle of the error. Newer versions of glibc split an
+    unbuffered fprintf after 128 bytes."""
+    unusable = "/dev/null/" + "x" * 200
+    written.log_keys["access"] = unusable
+    written.write(written.text() if command == "run" else f'[control]\ndata = "{unusable}"\n')
+    reader, writer = socket.socketpair(type=socket.SOCK_SEQPACKET)  # each write becomes one message
+    with reader:
+        with writer:
+            done = subprocess.run([PROGRAM, command, "-c", written.config], stderr=writer, timeout=DEADLINE)
+        writes = list(iter(lambda: reader.recv(65536).decode(), ""))
+    assert done.returncode == 1
+    assert any(unusable in write for write in writes), writes
+    assert all(write.endswith("\n") for write in writes), writes
+
+
 def test_run_with_port_0_says_which_port_it_took(written):
     text = written.text().replace(f":{written.port}", ":0")
     written.write(text)
