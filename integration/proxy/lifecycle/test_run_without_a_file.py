@@ -116,14 +116,20 @@ def test_a_usage_error_names_the_real_mistake(arguments, expected):
 
 
 def test_https_is_served_although_the_admin_port_is_taken():
-    with TlsUpstream(asks=False) as api, socket.socket() as holder:
-        with contextlib.suppress(OSError):  # another process may already hold this port
-            holder.bind(("127.0.0.1", 9901))
+    with TlsUpstream(asks=False) as api, contextlib.ExitStack() as holder:
+        # Like Outrider, create_server() sets SO_REUSEADDR, so connections in TIME_WAIT do not make it fail.
+        try:
+            holder.enter_context(socket.create_server(("127.0.0.1", 9901)))
+            is_held_by_test = True
+        except OSError:
+            is_held_by_test = False
         with WithoutFile("--to", f"https://localhost:{api.port}", admin=False,
                          environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
             assert sidecar.get("/a", host="127.0.0.1:8080").body == b"/a"
             assert api.heads[0].one("host") == b"localhost:%d" % api.port
-            sidecar.wait_for_log(f"only with --admin 127.0.0.1:{sidecar.admin_port}")
+            # If another process held the port, it may have released it before the sidecar started.
+            if is_held_by_test or sidecar.admin_port != 9901:
+                sidecar.wait_for_log(f"only with --admin 127.0.0.1:{sidecar.admin_port}")
 
 
 @pytest.mark.skipif(not installed("redis-server"), reason="no redis-server on this machine")
