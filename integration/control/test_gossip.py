@@ -243,6 +243,32 @@ def test_a_check_result_counts_only_for_the_same_check(start):
         wait_until(lambda: set(b.endpoints("app").values()) == {"unhealthy"})
 
 
+@pytest.mark.parametrize("difference", [None, "endpoint", "machine"])
+def test_a_member_skips_its_checks_only_for_an_endpoint_that_the_prober_checks(start, difference):
+    def checks(member):
+        return scrape(member).value("outrider_health_checks_total", cluster="app", result="passed")
+
+    def only_the_prober_checks():
+        own, probers = checks(other), checks(prober)
+        wait_until(lambda: checks(prober) >= probers + 5)
+        return checks(other) == own
+
+    with app() as one, app() as two:
+        health = {"interval": "100ms", "timeout": "1h", "prober": "shared"}
+        prober = Member("a", more=cluster("app", one.port, health=health))
+        other = Member("b", [prober],
+                       more=cluster("app", (two if difference == "endpoint" else one).port, health=health))
+        if difference == "machine":
+            # On different machines, the same loopback address belongs to different processes.
+            prober.node["address"], other.node["address"] = "192.0.2.1", "192.0.2.2"
+        agree([start(prober), start(other)])
+        if difference:
+            before = checks(other)
+            wait_until(lambda: checks(other) >= before + 10, what="the member's own checks")
+        else:
+            wait_until(only_the_prober_checks)
+
+
 def test_config_version_is_fetched_from_a_peer_or_else_the_control_plane(tmp_path):
     with KINDS["outrider"](size=1) as control_plane, running() as start:
         def member(name, join=()):

@@ -11,6 +11,7 @@ from harness import clock
 from harness.idempotency.keyed import post, post_bytes
 from harness.leadership import ledger_group
 from harness.monitoring.exposition import scrape
+from harness.protocols.pki import ADMIN, WEB, TlsSidecar, get_as
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.wire import RawClient, chunked
 
@@ -102,6 +103,26 @@ def test_duplicate_needs_the_same_key_or_same_credentials_method_target_and_body
         assert duplicates(sidecar, len(others) + 3)["paths"][0]["summary"].endswith(
             "2 of 13 requests were duplicates, "
             "and both the original and the duplicate succeeded for 1 of them; 1 had a key")
+
+
+NTLM = [("Authorization", "NTLM TlRMTVNTUAAB")]
+
+
+@pytest.mark.parametrize("first, second, repeats", [
+    ({}, {}, 1),
+    ({}, {"host": "other"}, 0),
+    ({}, {"fields": [("X-Forwarded-Proto", "https")]}, 0),
+    ({}, {"own": ADMIN}, 0),
+    ({"fields": [("X-Api-Key", "a")]}, {"fields": [("Authorization", "a")]}, 0),
+    ({"fields": NTLM}, {"fields": NTLM}, 0),
+], ids=["nothing", "host", "scheme", "caller", "header_name", "authenticated_connection"])
+def test_requests_that_differ_in_origin_or_sender_are_not_duplicates(first, second, repeats):
+    defaults = {"own": WEB, "method": "POST", "body": b"amount=1", "fields": [("X-Forwarded-Proto", "http")]}
+    with app(script=respond) as upstream, TlsSidecar(route(cluster="app") + cluster("app", upstream.port),
+                                                     inbound={"trust_forwarded": True}) as sidecar:
+        for options in first, second:
+            assert get_as(sidecar=sidecar, **{**defaults, **options}).status == 200
+        assert duplicates(sidecar, 2)["repeats"] == repeats
 
 
 def test_a_duplicate_whose_client_has_left_counts():

@@ -205,6 +205,15 @@ def test_a_chunked_body_that_comes_in_pieces(serve):
         assert app.requests[0].all("expect") == []
 
 
+def test_a_call_omits_the_headers_that_describe_the_transfer_of_a_part(serve):
+    # The layer that buffers the body drops only the first Expect header.
+    fields = [JSON, ("Transfer-Encoding", "chunked"), ("Trailer", "X-Sum"), *[("Expect", "other")] * 2]
+    with endpoints(each()) as (app,), serve(app.port).client() as client:
+        request = request_bytes("/orders", fields=fields, method="POST") + b"1\r\n1\r\n0\r\nX-Sum: 1\r\n\r\n"
+        assert client.request(request, b"POST").status == 200
+        assert (app.requests[0].all("trailer"), app.requests[0].all("expect")) == ([], [])
+
+
 # ---- formats -----------------------------------------------------------------------------------------------
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
+from harness.monitoring.exposition import scrape
 from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.traffic.batches import STORE, behind, says, waiting
@@ -519,6 +520,21 @@ def test_a_second_array_of_results_keeps_a_target_from_being_batched(serve, subj
         sidecar = serve(app, {**FIELD, "results": "/around/0/predictions"})
         assert [ask(sidecar, instances(1)).body for _ in range(2)] == [body, body]
         assert subject.counted("outrider_batch_requests_total", outcome="unsplittable") == (not is_batched)
+
+
+@pytest.mark.parametrize("change, is_same_target", [
+    ({}, True), ({"target": "/write?id=2"}, True), ({"target": "/other"}, False), ({"host": "other"}, False),
+    ({"fields": [("X-Shard", "z")]}, False), ({"body": b'{"instances": "a"}'}, False),
+], ids=["nothing", "ignored_query", "path", "host", "cluster", "single_string"])
+def test_a_response_that_cannot_be_split_pauses_batching_only_for_its_target(change, is_same_target):
+    first = {"target": "/write?id=1", "method": "POST", "fields": [("X-Shard", "a")],
+             "body": b'{"instances": ["a"]}'}
+    routes = route(batch={**FIELD, "ignore_query": ["id"]},
+                   ranges={"key": "header:X-Shard", "from": {"": "low", "m": "high"}})
+    with endpoints(says(200, b"own")) as (app,), \
+            Sidecar(routes + cluster("low", app.port) + cluster("high", app.port)) as sidecar:
+        assert sidecar.get(**first).body == sidecar.get(**{**first, **change}).body == b"own"
+        assert scrape(sidecar).sum("outrider_batch_requests_total", outcome="unsplittable") == is_same_target
 
 
 @pytest.mark.parametrize("name", ["lines", "influx"])

@@ -158,8 +158,9 @@ def test_the_port_agrees_with_the_headers_of_a_trusted_proxy(serve, upstream):
         assert forwarded(sidecar, upstream, BALANCED + more, "inner:8080")[2:] == expected
 
 
-def test_the_port_does_not_contradict_a_header_rule(serve, upstream):
-    sidecar = serve(route(cluster="app", headers={"request": {"set": {"X-Forwarded-Proto": "https"}}}))
+@pytest.mark.parametrize("name, value", [("X-Forwarded-Proto", "https"), ("X-Forwarded-Host", "shop:8443")])
+def test_the_port_does_not_contradict_a_header_rule(serve, upstream, name, value):
+    sidecar = serve(route(cluster="app", headers={"request": {"set": {name: value}}}))
     assert sidecar.get().status == 200
     assert not upstream.heads[-1].all("x-forwarded-port")
 

@@ -1,6 +1,7 @@
 #include "control/store/snapshot.h"
 
 #include <gtest/gtest.h>
+#include <xxhash.h>
 
 #include "tests/control/store/commands.h"
 #include "tests/control/store/hash_of.h"
@@ -146,6 +147,28 @@ TEST(Hash, CoversKeysValuesLeasesAndTheCompactedRevision) {
     EXPECT_NE(hash_after("k", "V", 0, false), hash);
     EXPECT_NE(hash_after("k", "v", 7, false), hash);
     EXPECT_NE(hash_after("k", "v", 0, true), hash);
+}
+
+// Operators compare the hashes of nodes that may run different releases.
+TEST(Hash, HasAFixedInput) {
+    Driver apply;
+    apply(LeaseGrantRequest{{7}, 60});
+    apply(put("key", "first"));
+    apply(TxnRequest{{}, {{put("a", "")}, {put("key", "second", 7)}}, {}});
+    apply(erase("a"));
+
+    std::string input;
+    const auto add = [&](std::initializer_list<std::int64_t> numbers, std::string_view key_and_value) {
+        input.append(reinterpret_cast<const char*>(numbers.begin()), numbers.size() * sizeof(std::int64_t));
+        input.append(key_and_value);
+    };
+    // The numbers are mod, create, version, lease, the key's size, the value's size, sub and tombstone.
+    add({4, 0, 0, 0, 1, 0, 0, 1}, "a");
+    add({3, 3, 1, 0, 1, 0, 0, 0}, "a");
+    add({3, 2, 2, 7, 3, 6, 1, 0}, "keysecond");
+    add({2, 2, 1, 0, 3, 5, 0, 0}, "keyfirst");
+    add({apply.store->compacted().value}, "");
+    EXPECT_EQ(hash_of(*apply.store, apply.store->revision()), XXH3_64bits(input.data(), input.size()));
 }
 
 }  // namespace

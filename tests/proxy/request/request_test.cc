@@ -77,5 +77,28 @@ TEST_F(PooledRequest, ABatchInheritsTheRoutingOfItsPartAndNothingThatThePartHasS
     EXPECT_TRUE(batch->context.response_fields.all().empty());
 }
 
+TEST_F(PooledRequest, APipelineUserCoversTheListenerTheCallerAndEachCredential) {
+    const auto user_of = [&](const std::string& listener_name, std::string_view caller,
+                             http::Field credential) {
+        config::ListenerSettings listener;
+        listener.name = listener_name;
+        http::RequestHead head;
+        const Ref<Request> request = worker_.new_request();
+        request->configuration = Ref<WorkerSnapshot>(new WorkerSnapshot);
+        request->configuration->shared = std::make_shared<Snapshot>();
+        request->context.request = &head;
+        request->context.listener = &listener;
+        request->context.caller = caller;
+        request->context.edits.added.add(credential.name, credential.value);
+        return request->pipeline_user();
+    };
+    const PipelineUser user = user_of("public", "web", {"X-Api-Key", "a"});
+    EXPECT_EQ(user_of("public", "web", {"X-Api-Key", "a"}), user);
+    EXPECT_NE(user_of("internal", "web", {"X-Api-Key", "a"}), user);
+    EXPECT_NE(user_of("public", "admin", {"X-Api-Key", "a"}), user);
+    EXPECT_NE(user_of("public", "web", {"Authorization", "a"}), user);
+    EXPECT_NE(user_of("public", "web", {"X-Api-Key", "b"}), user);
+}
+
 }  // namespace
 }  // namespace outrider::proxy::request_test

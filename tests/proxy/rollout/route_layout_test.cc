@@ -1,5 +1,7 @@
 #include "proxy/rollout/route_layout.h"
 
+#include <set>
+
 #include <gtest/gtest.h>
 
 #include "config/load.h"
@@ -35,6 +37,22 @@ TEST(RouteLayout, ARouteKeepsItsIdWhenItIsRenamedOrShifted) {
     EXPECT_NE(shifted.routes.at("in/route-1").id, pay);
     EXPECT_NE(shifted.hash, before.hash);
     EXPECT_EQ(before.routes.at("in/(no route)").id, rollout::kUnrouted);
+}
+
+TEST(RouteLayout, RoutesThatMatchDifferentRequestsHaveDifferentIds) {
+    std::set<rollout::RouteId> ids;
+    for (const std::string match :
+         {"", "match.host = 'a.example'", "match.path = '/a'", "match.path_prefix = '/a'",
+          "match.methods = ['POST']", "match.headers.x-a = '1'", "match.headers.x-a = '2'",
+          "match.headers.x-b = '1'"}) {
+        const auto layout = layout_with({match + "\nrespond = {}"});
+        EXPECT_TRUE(ids.insert(layout.routes.at("in/route-1").id).second) << match;
+    }
+
+    const auto two_listeners =
+        layout_with({"respond = {}\n[[listener]]\nname = 'out'\nlisten = '127.0.0.1:81'\n"
+                     "[[route]]\nlistener = 'out'\nname = 'other'\nrespond = {}"});
+    EXPECT_NE(two_listeners.routes.at("out/other").id, two_listeners.routes.at("in/route-1").id);
 }
 
 TEST(RouteLayout, AnIdDoesNotDependOnTheValueOfAVariable) {

@@ -67,6 +67,16 @@ TEST(Duplicates, BodyHashIsIndependentOfChunking) {
     EXPECT_NE(value(1, {all}), value(2, {all}));
 }
 
+TEST(Duplicates, BodyHashCoversTheContentType) {
+    const auto value = [](std::string_view content_type) {
+        BodyHash hash;
+        hash.start(1, content_type);
+        return hash.finish();
+    };
+    EXPECT_NE(value("text/plain"), value("text/csv"));
+    EXPECT_NE(value("multipart/form-data; boundary=a"), value("multipart/mixed; boundary=a"));
+}
+
 TEST(Duplicates, FormHashIsIndependentOfBoundary) {
     const auto value = [](const std::string& boundary, char letter, std::size_t step) {
         const std::string body =
@@ -197,6 +207,19 @@ TEST(Duplicates, ReportsWhetherBothRequestsSucceeded) {
     }
     EXPECT_EQ(observer.paths().at(0).duplicates, 3u);
     EXPECT_EQ(observer.paths().at(0).both_succeeded, 1u);
+}
+
+TEST(Duplicates, APathHasSeparateCountsForEachRouteMethodAndMode) {
+    std::vector requests{post(1), post(2), post(3), post(4)};
+    requests[1].route = "other";
+    requests[2].method = "PATCH";
+    requests[3].content_mode = true;
+    DuplicateObserver observer(1);
+    for (const ObservedRequest& request : requests) {
+        observer.record(request);
+        observer.record(request);
+    }
+    EXPECT_EQ(observer.paths().size(), requests.size());
 }
 
 TEST(Duplicates, AFullTableForgetsItsOldestDigests) {

@@ -72,6 +72,15 @@ TEST_F(Paths, SumsTheLastMinuteOfAllWorkersWithIdsFolded) {
     EXPECT_TRUE(report().empty());
 }
 
+TEST_F(Paths, EachRouteHasItsOwnCountsForAPath) {
+    PathRequest other = served("/orders");
+    other.route = "other";
+    ++other.seed;
+    table_.record(served("/orders"), kSuccess, now_);
+    table_.record(other, kSuccess, now_);
+    EXPECT_EQ(report().size(), 2u);
+}
+
 TEST_F(Paths, WarnsWhenTenRequestsLackResponseHeadersForFiveSeconds) {
     EXPECT_FALSE(warns_about_ten(waiting("/export", 4999ms)));
     EXPECT_FALSE(overdue_alert(report(std::vector(9, waiting("/export", 1h)))));
