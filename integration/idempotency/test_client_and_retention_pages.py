@@ -5,11 +5,13 @@ import re
 import shlex
 import tomllib
 
+import pytest
 import yaml
 
 from harness.idempotency.keyed import URN, assert_replay, post, problem_of
 from harness.guide_text import GUIDES
 from harness.sidecar import Sidecar, app, run
+from harness.traffic.batches import says
 
 DOCS = GUIDES.parent
 CLIENT_PAGE = (DOCS / "reference/client-behavior.md").read_text()
@@ -17,10 +19,10 @@ RETENTION_PAGE = (DOCS / "explanations/data-retention.md").read_text()
 
 
 @contextlib.contextmanager
-def with_custom_header(home):
+def with_custom_header(home, **service):
     """Starts a service, and a sidecar with the config file from the client behavior page."""
     (text,) = re.findall(r"```toml\n(.*?)```", CLIENT_PAGE, re.S)
-    with app() as shop:
+    with app(**service) as shop:
         text = text.replace(":3000", f":{shop.port}")
         with Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"),
                      environment={"HOME": str(home)}) as sidecar:
@@ -37,6 +39,23 @@ def test_the_custom_header_replaces_the_default_one(tmp_path):
         assert_replay(order(sidecar), first)
         problem_of(order(sidecar, body=b"amount=2"), 422, "reused")
         assert [post(sidecar, "other").one("idempotent-replayed") for _ in range(2)] == [None, None]
+
+
+def advice_for(response):
+    """Returns the advice in the first row of "When to retry" that names one of the response's headers."""
+    rows = re.findall(r"(?m)^\| A response with `([\w-]+)(?:: (\w+))?` \| (.*) \|$", CLIENT_PAGE)
+    for name, value, advice in rows:
+        found = response.one(name.lower())
+        if found is not None and value in ("", found.decode()):
+            return advice
+
+
+@pytest.mark.parametrize("status", [202, 400, 408, 409, 500])
+def test_a_client_that_follows_the_table_stops_at_a_replay_with_retry_after(tmp_path, status):
+    """Otherwise, the client would retry until the key expires, and the request would be executed again."""
+    with with_custom_header(tmp_path, script=says(status, fields=[(b"Retry-After", b"1")])) as sidecar:
+        assert advice_for(order(sidecar)).startswith("Wait")
+        assert advice_for(order(sidecar)).startswith(("Stop", "Do not repeat"))
 
 
 def test_deleting_a_response_lets_a_retry_run_again_and_leaves_its_bytes_in_the_log(tmp_path):
