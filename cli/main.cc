@@ -677,8 +677,8 @@ int CommandLine::run(int argc, char** argv) {
     return code_;
 }
 
-// Makes each line of stderr one write. Without a buffer, fprintf may write a line in pieces, and the log's
-// thread could write in between.
+// Makes stdio write each line of stderr with one call. Without a buffer, fprintf may write a line in pieces,
+// and the log's thread could write in between. This does not help std::cerr, which flushes after each `<<`.
 void buffer_stderr_by_line() {
     static char buffer[BUFSIZ];
     std::setvbuf(stderr, buffer, _IOLBF, sizeof buffer);
