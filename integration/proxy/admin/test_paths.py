@@ -194,6 +194,16 @@ def test_the_list_has_the_oldest_hundred(keep, upstream, send):
     assert len(sidecar.json("/overview?brief")["in_flight"]["requests"]) == 5
 
 
+def test_each_route_and_method_has_its_own_counts_for_a_path(keep, upstream):
+    routes = route(name="shop", cluster="app", match={"host": "shop"}) + route(name="other", cluster="app")
+    sidecar = keep(Sidecar(routes + cluster("app", upstream.port), workers=1))
+    rows = [("other", "GET"), ("shop", "DELETE"), ("shop", "GET")]
+    for host, method in rows:
+        assert sidecar.get("/ok", host=host, method=method).status == 200
+    wait_until(lambda: sidecar.json("/requests")["count"] == 0)
+    assert sorted((one["route"], one["method"]) for one in sidecar.json("/overview")["paths"]) == rows
+
+
 def test_paths_are_shown_to_the_operator_but_not_on_the_status_port(keep, upstream):
     status_port = free_port()
     sidecar = keep(serving(upstream, admin={"status_listen": f"127.0.0.1:{status_port}"}))

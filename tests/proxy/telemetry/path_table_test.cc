@@ -72,7 +72,7 @@ TEST_F(Paths, SumsTheLastMinuteOfAllWorkersWithIdsFolded) {
     EXPECT_TRUE(report().empty());
 }
 
-TEST_F(Paths, EachRouteHasItsOwnCountsForAPath) {
+TEST_F(Paths, EachSeedHasItsOwnCountsForAPath) {
     PathRequest other = served("/orders");
     other.route = "other";
     ++other.seed;
