@@ -55,7 +55,7 @@ def test_a_client_that_follows_the_table_stops_at_a_replay_with_retry_after(tmp_
     """Otherwise, the client would retry until the key expires, and the request would be executed again."""
     with with_custom_header(tmp_path, script=says(status, fields=[(b"Retry-After", b"1")])) as sidecar:
         assert advice_for(order(sidecar)).startswith("Wait")
-        assert advice_for(order(sidecar)).startswith(("Stop", "Do not repeat"))
+        assert advice_for(order(sidecar)).startswith("Stop")
 
 
 def test_deleting_a_response_lets_a_retry_run_again_and_leaves_its_bytes_in_the_log(tmp_path):
