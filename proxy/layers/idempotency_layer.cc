@@ -202,7 +202,8 @@ void IdempotentRequest::claim() {
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
-    const bool exclusive = policy_ == KeyPolicy::kExactlyOnce && idempotency::is_random_uuid(key.text);
+    const bool chosen_by_client = policy_ != KeyPolicy::kWebhook && policy_ != KeyPolicy::kContent;
+    const bool exclusive = chosen_by_client && idempotency::is_random_uuid(key.text);
     keyed_ = {.key = key.digest,
               .fingerprint = fingerprint,
               .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),

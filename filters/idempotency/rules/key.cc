@@ -12,6 +12,7 @@
 #include "base/little_endian.h"
 #include "base/random.h"
 #include "base/sha256.h"
+#include "filters/idempotency/rules/label.h"
 #include "filters/idempotency/rules/multipart.h"
 
 namespace outrider::idempotency {
@@ -211,17 +212,29 @@ std::string join_key(std::span<const std::string> values) {
     return key;
 }
 
+namespace {
+
+// V is the UUID's version, which must be 4 or 7. N holds the UUID's variant. The variant must be the standard
+// one, because other variants do not store a version at V.
+constexpr std::string_view kUuidLayout = "xxxxxxxx-xxxx-Vxxx-Nxxx-xxxxxxxxxxxx";
+
+}  // namespace
+
 bool is_random_uuid(std::string_view key) {
-    // V is the UUID's version, which must be 4 or 7. N holds the UUID's variant. The variant must be the
-    // standard one, because other variants do not store a version at V.
-    constexpr std::string_view kLayout = "xxxxxxxx-xxxx-Vxxx-Nxxx-xxxxxxxxxxxx";
-    return std::ranges::equal(kLayout, key, [](char place, char c) {
-        std::string_view allowed = "0123456789abcdef";
-        if (place == '-') allowed = "-";
-        if (place == 'V') allowed = "47";
-        if (place == 'N') allowed = "89ab";
-        return allowed.find(ascii_lower(c)) != std::string_view::npos;
+    return std::ranges::equal(kUuidLayout, key, [](char place, char given) {
+        const char c = ascii_lower(given);
+        if (place == '-') return c == '-';
+        if (place == 'V') return c == '4' || c == '7';
+        if (place == 'N') return c == '8' || c == '9' || c == 'a' || c == 'b';
+        return ascii_digit(c) || (c >= 'a' && c <= 'f');
     });
+}
+
+bool contains_random_uuid(std::string_view key) {
+    for (; key.size() >= kUuidLayout.size(); key.remove_prefix(1)) {
+        if (is_random_uuid(key.substr(0, kUuidLayout.size()))) return true;
+    }
+    return false;
 }
 
 // ---- Digests ----------------------------------------------------------------------------------------------
@@ -364,6 +377,23 @@ std::string operation_template(const Digest& shared_key, std::string_view partit
         return length.append(bytes);
     };
     return part(kOperationKind).append(shared_key.raw()).append(Digest::kSize, '\0').append(part(partition));
+}
+
+Digest operation_from(std::string_view operation_template, const Digest& fingerprint) {
+    constexpr std::size_t kFingerprintAt = sizeof(std::uint64_t) + kOperationKind.size() + Digest::kSize;
+    Sha256 hash;
+    hash.add(operation_template.substr(0, kFingerprintAt));
+    hash.add(fingerprint.raw());
+    hash.add(operation_template.substr(kFingerprintAt + Digest::kSize));
+    return {hash.finish()};
+}
+
+bool KeyedRequest::duplicates(const KeyedRequest& other) const {
+    if (key != other.key || fingerprint != other.fingerprint || operation != other.operation) return false;
+    const RequestName name = parse_request_name(label.request);
+    const RequestName other_name = parse_request_name(other.label.request);
+    return saw_in_flight == other.saw_in_flight && name.headers == other_name.headers &&
+           name.sender == other_name.sender;
 }
 
 Digest request_fingerprint(std::string_view method, std::string_view path_and_query,

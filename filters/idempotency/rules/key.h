@@ -77,6 +77,9 @@ Result<std::string> parse_idempotency_key(std::string_view value);
 // so two callers do not choose it independently.
 bool is_random_uuid(std::string_view key);
 
+// Returns true if a part of the key is such a UUID, as in the keys of Stripe's libraries.
+bool contains_random_uuid(std::string_view key);
+
 // Holds a SHA-256 digest.
 struct Digest {
     static constexpr std::size_t kSize = 32;
@@ -137,8 +140,11 @@ Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std
 // operation. They are equal if that key has the same `shared_key` and `partition`.
 std::string operation_template(const Digest& shared_key, std::string_view partition);
 
+// Returns the operation_digest() of a request with this operation_template() and this fingerprint.
+Digest operation_from(std::string_view operation_template, const Digest& fingerprint);
+
 // Holds what an operator needs to find a request in the service's records. A label contains no credentials.
-// Only the rule for exclusive keys (KeyedRequest) depends on a label, for the request's method and path.
+// The rules (rules.h) also read `request`, for its method, its path and its attributes.
 struct KeyLabel {
     std::string route;
     std::string key;      // as sent; see join_key()
@@ -153,8 +159,8 @@ struct KeyedRequest {
     Digest operation;
 
     // This is the operation_template() of an exclusive key, and empty for any other key. A key is "exclusive"
-    // if it is a random UUID on an exactly-once route. All requests with that key, method and path then count
-    // as one operation, because a retry may differ in both its credentials and its bytes.
+    // if it is a random UUID, unless it names a webhook's event. All requests with that key, method and path
+    // then count as one operation, because a retry may differ in both its credentials and its bytes.
     std::string exclusive_template{};
 
     KeyLabel label{};
@@ -168,10 +174,7 @@ struct KeyedRequest {
     bool saw_in_flight = false;
 
     // Returns true if a store gives both requests the same result.
-    bool duplicates(const KeyedRequest& other) const {
-        return key == other.key && fingerprint == other.fingerprint && operation == other.operation &&
-               saw_in_flight == other.saw_in_flight;
-    }
+    bool duplicates(const KeyedRequest& other) const;
 };
 
 // Hashes the parts of a request that must be identical in a retry. Pass them as the client sent them, before

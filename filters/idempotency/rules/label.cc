@@ -27,11 +27,28 @@ std::size_t sum_of_first(const PartSizes& sizes, std::size_t count) {
     return std::accumulate(sizes.data(), sizes.data() + count, std::size_t{0});
 }
 
+// Review is the index.
+constexpr std::array<std::string_view, 4> kReviewAttributes{"", ";r=retry", ";r=needed", ";r=done"};
+
+std::string_view review_attribute(Review review) {
+    return kReviewAttributes[static_cast<std::size_t>(review)];
+}
+
+Review review_in(std::string_view attributes) {
+    for (const Review review : {Review::kOnRetry, Review::kNeeded, Review::kDone}) {
+        if (attributes.ends_with(review_attribute(review))) return review;
+    }
+    return Review::kNone;
+}
+
 }  // namespace
 
 std::string to_text(const RequestName& name, LongPath long_path) {
     std::string text(name.id);
-    text.append(name.grpc ? " gRPC " : " HTTP ").append(name.method).append(" ");
+    text.append(name.grpc ? " gRPC" : " HTTP");
+    if (!name.headers.empty()) text.append(";h=").append(name.headers);
+    if (!name.sender.empty()) text.append(";s=").append(name.sender);
+    text.append(review_attribute(name.review)).append(" ").append(name.method).append(" ");
     text.append(name.path.substr(0, RequestName::kPathMax));
     if (long_path == LongPath::kCutWithDigest && name.path.size() >= RequestName::kPathMax) {
         Sha256 hash;
@@ -43,11 +60,35 @@ std::string to_text(const RequestName& name, LongPath long_path) {
 }
 
 RequestName parse_request_name(std::string_view text) {
-    return {.id = take_until(text, ' '),
-            .grpc = take_until(text, ' ') == "gRPC",
-            .method = take_until(text, ' '),
-            .path = take_until(text, ' ').substr(0, RequestName::kPathMax),
-            .service = text};
+    const std::string_view id = take_until(text, ' ');
+    std::string_view attributes = take_until(text, ' ');
+    const Review review = review_in(attributes);
+    RequestName name{.id = id,
+                     .grpc = take_until(attributes, ';') == "gRPC",
+                     .method = take_until(text, ' '),
+                     .path = take_until(text, ' ').substr(0, RequestName::kPathMax),
+                     .service = text,
+                     .review = review};
+    while (!attributes.empty()) {
+        std::string_view value = take_until(attributes, ';');
+        const std::string_view attribute = take_until(value, '=');
+        if (attribute == "h") name.headers = value;
+        if (attribute == "s") name.sender = value;
+    }
+    return name;
+}
+
+std::string_view target_of(std::string_view text) {
+    take_until(text, ' ');
+    take_until(text, ' ');
+    return text.substr(0, text.find(' ', text.find(' ') + 1));
+}
+
+std::string with_review(std::string_view text, Review review) {
+    std::string changed(take_until(text, ' '));
+    const std::string_view attributes = take_until(text, ' ');
+    changed.append(" ").append(attributes.substr(0, attributes.find(";r="))).append(review_attribute(review));
+    return changed.append(" ").append(text);
 }
 
 PackedLabel::PackedLabel(std::string_view route, std::string_view key, std::string_view request) {

@@ -3,15 +3,30 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <memory>
+#include <string>
 #include <string_view>
 
 #include "filters/idempotency/rules/key.h"
 
 namespace outrider::idempotency {
 
+// Says whether an operator must look at a key with a stored 5xx.
+enum class Review : std::uint8_t {
+    kNone,
+    kOnRetry,  // see Completion::grpc_server_error
+    kNeeded,   // a retry was blocked
+    kDone,     // resolved as executed
+};
+
 // Names the request that has claimed a key. Its text is "ID HTTP METHOD PATH SERVICE", with "gRPC" as the
 // second word for gRPC and gRPC-Web. Only the service may contain spaces.
+//
+// The second word may continue with attributes, in this order: ";h=HEADERS", ";s=SENDER", and one of
+// ";r=retry", ";r=needed" and ";r=done". They are part of the label because each store saves the label with
+// the claim, as opaque bytes. So they also hold for a response that comes from a mark or an operator, and are
+// never part of a replay.
 struct RequestName {
     static constexpr std::size_t kPathMax = 128;
 
@@ -20,6 +35,14 @@ struct RequestName {
     std::string_view method{};
     std::string_view path{};  // without the query
     std::string_view service{};
+
+    // These are digests in hex (filters/idempotency/header_digests.h). An empty one equals every other.
+    // `headers` covers all that a client can correct after a rejection. `sender` covers the headers that may
+    // identify the caller, although they are not among its credentials.
+    std::string_view headers{};
+    std::string_view sender{};
+
+    Review review = Review::kNone;
     friend bool operator==(const RequestName&, const RequestName&) = default;
 };
 
@@ -35,6 +58,12 @@ std::string to_text(const RequestName& name, LongPath long_path = LongPath::kCut
 
 // Returns views into `text`, without a path's digest. Each text is valid, and a missing part is empty.
 RequestName parse_request_name(std::string_view text);
+
+// Returns the part "METHOD PATH" of `text`, with a path's digest.
+std::string_view target_of(std::string_view text);
+
+// Returns `text` with another state of its review.
+std::string with_review(std::string_view text, Review review);
 
 class PackedLabel {
   public:

@@ -13,6 +13,32 @@ bool same_request(const KeyState& key, const KeyedRequest& request) {
            key.operation == request.end_user.value_or(request.operation);
 }
 
+bool digests_differ(std::string_view stored, std::string_view sent) {
+    return !stored.empty() && !sent.empty() && stored != sent;
+}
+
+bool has_other_sender(const KeyState& key, const KeyedRequest& request) {
+    return digests_differ(parse_request_name(key.label.request()).sender,
+                          parse_request_name(request.label.request).sender);
+}
+
+// Returns true if `request` differs from the rejected request of `key`.
+bool is_correction(const KeyState& key, const KeyedRequest& request) {
+    return !same_request(key, request) || has_other_sender(key, request) ||
+           digests_differ(parse_request_name(key.label.request()).headers,
+                          parse_request_name(request.label.request).headers);
+}
+
+void set_review(KeyState& key, Review review) {
+    key.label = PackedLabel(key.label.route(), key.label.key(), with_review(key.label.request(), review));
+}
+
+Review review_of(const KeyState& key) {
+    if (key.phase != KeyPhase::kDone) return Review::kNone;
+    const Review stored = parse_request_name(key.label.request()).review;
+    return stored == Review::kNone && key.status >= 500 ? Review::kOnRetry : stored;
+}
+
 // Returns Wait or Conflict for a duplicate. The wait ends no later than `wake_at`. At that time, the
 // duplicate's result changes even if the key's owner (the request that claimed it) has reported nothing.
 ClaimResult evaluate_in_flight(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
@@ -28,6 +54,7 @@ ClaimResult evaluate(const KeyState& key, KeyPhase phase, const ClaimRequest& cl
                      const IdempotencyPolicy& policy) {
     if (!same_request(key, claim_request.request)) return Mismatch{};
     if (phase == KeyPhase::kInFlight) return evaluate_in_flight(claim_request, policy);
+    if (has_other_sender(key, claim_request.request)) return OtherCredentials{claim_request.request.key};
     if (phase == KeyPhase::kUnknown) {
         // The request is executed again only after the earlier attempt has ended.
         if (policy.on_lost_owner == OnLostOwner::kReexecute)
@@ -53,6 +80,7 @@ void make_done(KeyState& key, Completion completion) {
     key.rejected = completion.rejected;
     key.response = std::move(completion.response);
     key.expires = key.ttl_end;
+    if (completion.grpc_server_error) set_review(key, Review::kOnRetry);
 }
 
 }  // namespace
@@ -87,6 +115,16 @@ UnknownReason why_unknown(const KeyState& key) {
     return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
 }
 
+bool needs_review(const KeyState& key) {
+    return review_of(key) == Review::kNeeded;
+}
+
+bool note_blocked_retry(KeyState& key) {
+    if (review_of(key) != Review::kOnRetry) return false;
+    set_review(key, Review::kNeeded);
+    return true;
+}
+
 bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
     if (!claim_request.request.end_user || claim_request.request.saw_in_flight) return false;
     if (phase_at(key, claim_request.now) == KeyPhase::kInFlight) return false;
@@ -101,8 +139,9 @@ bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const Idem
 bool would_forward(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy) {
     const KeyPhase phase = phase_at(key, claim_request.now);
     if (phase == KeyPhase::kAbsent) return true;
-    if (key.rejected) return !same_request(key, claim_request.request);
+    if (key.rejected) return is_correction(key, claim_request.request);
     if (phase != KeyPhase::kUnknown || !same_request(key, claim_request.request)) return false;
+    if (has_other_sender(key, claim_request.request)) return false;
     return policy.on_lost_owner == OnLostOwner::kDeduplicated ||
            (policy.on_lost_owner == OnLostOwner::kReexecute && claim_request.now >= key.attempt_end);
 }
@@ -142,6 +181,16 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
                    .response = nullptr};
     return {.write = Write::kState,
             .result = Forward{.owner = key.owner, .attempt_end = attempt_end, .reexecution = reexecution}};
+}
+
+bool holds_uuid(const KeyState& key) {
+    return key.holds_operation() && key.status / 100 != 3 && is_random_uuid(key.label.key());
+}
+
+bool holds_uuid_of(const KeyState& holder, const KeyedRequest& request, Instant now) {
+    return !request.exclusive_template.empty() && holds_uuid(holder) && !holder.expired(now) &&
+           target_of(holder.label.request()) == target_of(request.label.request) &&
+           holder.operation == operation_from(request.exclusive_template, holder.fingerprint);
 }
 
 ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder,
@@ -215,14 +264,18 @@ Resolved resolve(KeyState& key, const Resolution& resolution, Instant now) {
     const KeyPhase phase = phase_at(key, now);
     if (phase == KeyPhase::kAbsent) return Resolved::kAbsent;
     const bool forced = phase == KeyPhase::kDone && resolution.outcome == Resolution::kForceNotExecuted;
-    if (phase != KeyPhase::kUnknown && !forced) return Resolved::kNotUnknown;
+    if (phase != KeyPhase::kUnknown && !forced && !needs_review(key)) return Resolved::kNotUnknown;
 
     if (resolution.outcome == Resolution::kExecuted) {
-        make_done(key, resolution.completion);
+        if (phase == KeyPhase::kUnknown || resolution.completion.status != 0)
+            make_done(key, resolution.completion);
+        // A 5xx that the operator has confirmed or supplied must not return to the list with the next retry.
+        if (review_of(key) != Review::kNone) set_review(key, Review::kDone);
         return Resolved::kResolved;
     }
 
-    if (!forced && now < key.attempt_end) return Resolved::kTooEarly;
+    // A key that is done has its response, so the service has stopped working on it.
+    if (phase == KeyPhase::kUnknown && now < key.attempt_end) return Resolved::kTooEarly;
     key = KeyState{};
     return Resolved::kResolved;
 }

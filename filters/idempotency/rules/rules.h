@@ -10,7 +10,7 @@
 //   unknown, from attempt_end on --arrives, kReexecute--------------> in flight (next generation)
 //                                --resolved as not executed---------> absent
 //   unknown --arrives, kDeduplicated--------------------------------> in flight (next generation)
-//   done --resolved as not executed, by force--> absent
+//   done --resolved as not executed, by force or after a review--> absent
 //   done, with a rejection --a different request arrives--> in flight (next generation)
 //   done, unknown --expires--> absent
 //
@@ -33,10 +33,19 @@
 // claimed key "holds" its operation, and no other key can be claimed for an operation that is held. The key
 // releases the operation when it becomes absent, or when its stored response is a rejection.
 //
-// A rejection says that the request took no effect, so its sender may correct the request and send it with
-// the same key. Such a "correction" is handled like the first request with a new key, and its claim replaces
-// the rejection. Until then an identical retry is replayed, because the service may have done a part of its
-// work before it rejected the request.
+// An exclusive key (KeyedRequest::exclusive_template) also holds its UUID, whatever the request's bytes are.
+//
+// Two callers can differ only in a header that is not known as a credential. They then have the same key, so
+// the claim records a digest of such headers (RequestName::sender). A request with another digest is treated
+// as if the key held the operation for another caller.
+//
+// A rejection says that the request took no effect, so its sender may correct the request's target, headers
+// or body, and send it with the same key. Such a "correction" is handled like the first request with a new
+// key, and its claim replaces the rejection. Until then an identical retry is replayed, because the service
+// may have done a part of its work before it rejected the request.
+//
+// A stored 5xx does not say whether the request took effect, but it blocks all retries. Once it has blocked
+// one, the key "needs review": it stays done, and operators see it among the keys with an unknown outcome.
 //
 // With content-based deduplication, clients send no key. The key is derived from the request and from its
 // sender, who is called the "end user". The user takes the place of the operation, so that a store can find
@@ -224,6 +233,13 @@ KeyPhase phase_at(const KeyState& key, Instant now);
 // Returns why the key is unknown, whether or not lapse() was called. Its phase_at() must be kUnknown.
 UnknownReason why_unknown(const KeyState& key);
 
+// Returns true if the key's stored 5xx has blocked a retry, and no operator has resolved the key since.
+bool needs_review(const KeyState& key);
+
+// Notes that `key` is the reason why a request was not forwarded. Returns true if the key needs review from
+// now on; the caller then persists it. The request's result need not wait for that write.
+bool note_blocked_retry(KeyState& key);
+
 // ---- A request arrives ------------------------------------------------------------------------------------
 
 struct ClaimRequest {
@@ -291,11 +307,10 @@ struct OutcomeUnknown {
     bool owner_may_report = false;
 };
 
-// Respond with 409: another key holds the operation. The request was sent before, by another caller or to
-// another host.
+// Respond with 409: the request was sent before, by another caller or to another host.
 struct OtherCredentials {
-    // The id of the key that holds the operation, for the access log. The PostgreSQL schemas of 0.8 and
-    // earlier do not report it.
+    // The id of the first request's key, for the access log. It equals the id of this request's key if only
+    // RequestName::sender differs.
     std::optional<Digest> holder{};
 };
 
@@ -334,13 +349,20 @@ bool is_stale(const KeyState& key, const ClaimRequest& claim_request, const Idem
 bool would_forward(const KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
 // Decides what happens to a request. Only Forward changes `key`, which is then in flight with the generation
-// `next`. That generation must be above all that any key had before. The result is never OtherCredentials,
-// StoreFull or StoreFailed.
+// `next`. That generation must be above all that any key had before. The result is never StoreFull or
+// StoreFailed.
 ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
                        Generation next);
 
-// Returns the result for a request that its own key would forward, while the key `holder` holds its
-// operation. A holder in flight may still be released or rejected, so the request waits like any duplicate.
+// Returns true if the key is a random UUID that, until it expires, keeps other keys from being claimed with
+// that UUID, method and path. A stored redirect does not, because it may only lead to a login page.
+bool holds_uuid(const KeyState& key);
+
+// Returns true if `holder`, which is not the request's own key, holds the UUID of `request` at `now`.
+bool holds_uuid_of(const KeyState& holder, const KeyedRequest& request, Instant now);
+
+// Returns the result for a request that its own key would forward, while the key `holder` holds its operation
+// or its UUID. A holder in flight may still be released or rejected, so the request waits like any duplicate.
 ClaimResult result_for_held_operation(const Digest& holder_id, const KeyState& holder,
                                       const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
@@ -381,6 +403,9 @@ struct Completion {
     // The service rejected the request, and no attempt took effect. The key then releases its operation, so a
     // retry with other credentials is executed. So is a different request with the same key.
     bool rejected = false;
+
+    // The gRPC status corresponds to a 5xx, although `status` is 200. The key is reviewed like a stored 5xx.
+    bool grpc_server_error = false;
 };
 
 // Extends the lease to `now + lease`, but not beyond attempt_end, and never shortens it. Returns false, and
@@ -406,7 +431,7 @@ OwnerStep aborted(KeyState& key, const Owner& owner, Instant now);
 // waiters. Nothing is written, since an in-flight record is read as unknown anyway.
 bool lapse(KeyState& key, Instant now);
 
-// What an operator has found out about a key with an unknown outcome.
+// What an operator has found out about a key whose outcome is unknown, or that needs review.
 struct Resolution {
     enum Outcome : std::uint8_t {
         kExecuted,     // the key becomes done
@@ -420,7 +445,7 @@ struct Resolution {
 
     Outcome outcome;
 
-    // With kExecuted, retries get this response. Without one, the status is 0.
+    // With kExecuted, retries get this response. Without one, the status is 0, and a stored 5xx stays.
     Completion completion;
 };
 

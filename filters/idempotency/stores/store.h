@@ -116,10 +116,16 @@ struct KeyView {
     WallTime expires{};
     std::optional<WallTime> lease_end;  // only if in flight
     std::uint64_t response_bytes = 0;   // only if replayable
+
+    // Returns true if the key is done, but its stored 5xx has blocked a retry (rules/rules.h).
+    bool needs_review() const {
+        return phase == KeyPhase::kDone && parse_request_name(label.request).review == Review::kNeeded;
+    }
 };
 
 // Selects keys for an operator. A key must match all the members that are set.
 struct KeyQuery {
+    // A key that needs review matches both kDone and kUnknown.
     std::optional<KeyPhase> phase;
 
     // This is the key as its client sent it; see KeyLabel::key.
@@ -194,7 +200,8 @@ struct StoreStatus {
     // Each sentence gives evidence that the store has lost keys.
     std::vector<std::string> damage;
 
-    // Counts the keys whose outcome is unknown. The value is unset if the store could not count them.
+    // Counts the keys whose outcome is unknown, including those that need review. The value is unset if the
+    // store could not count them.
     std::optional<std::uint64_t> unknown;
 
     // The two counts of keys are valid only if `counted` is true, as it is for the kinds memory and log.
