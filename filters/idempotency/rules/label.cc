@@ -34,13 +34,6 @@ std::string_view review_attribute(Review review) {
     return kReviewAttributes[static_cast<std::size_t>(review)];
 }
 
-Review review_in(std::string_view attributes) {
-    for (const Review review : {Review::kOnRetry, Review::kNeeded, Review::kDone}) {
-        if (attributes.ends_with(review_attribute(review))) return review;
-    }
-    return Review::kNone;
-}
-
 }  // namespace
 
 std::string to_text(const RequestName& name, LongPath long_path) {
@@ -60,21 +53,17 @@ std::string to_text(const RequestName& name, LongPath long_path) {
 }
 
 RequestName parse_request_name(std::string_view text) {
-    const std::string_view id = take_until(text, ' ');
-    std::string_view attributes = take_until(text, ' ');
-    const Review review = review_in(attributes);
-    RequestName name{.id = id,
-                     .grpc = take_until(attributes, ';') == "gRPC",
-                     .method = take_until(text, ' '),
-                     .path = take_until(text, ' ').substr(0, RequestName::kPathMax),
-                     .service = text,
-                     .review = review};
-    while (!attributes.empty()) {
-        std::string_view value = take_until(attributes, ';');
-        const std::string_view attribute = take_until(value, '=');
-        if (attribute == "h") name.headers = value;
-        if (attribute == "s") name.sender = value;
+    RequestName name{.review = review_in(text)};
+    name.id = take_until(text, ' ');
+    for (std::string_view word = take_until(text, ' '); !word.empty();) {
+        const std::string_view piece = take_until(word, ';');
+        name.grpc |= piece == "gRPC";
+        if (piece.starts_with("h=")) name.headers = piece.substr(2);
+        if (piece.starts_with("s=")) name.sender = piece.substr(2);
     }
+    name.method = take_until(text, ' ');
+    name.path = take_until(text, ' ').substr(0, RequestName::kPathMax);
+    name.service = text;
     return name;
 }
 
@@ -82,6 +71,15 @@ std::string_view target_of(std::string_view text) {
     take_until(text, ' ');
     take_until(text, ' ');
     return text.substr(0, text.find(' ', text.find(' ') + 1));
+}
+
+Review review_in(std::string_view text) {
+    take_until(text, ' ');
+    const std::string_view attributes = take_until(text, ' ');
+    for (const Review review : {Review::kOnRetry, Review::kNeeded, Review::kDone}) {
+        if (attributes.ends_with(review_attribute(review))) return review;
+    }
+    return Review::kNone;
 }
 
 std::string with_review(std::string_view text, Review review) {

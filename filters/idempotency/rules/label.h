@@ -62,6 +62,9 @@ RequestName parse_request_name(std::string_view text);
 // Returns the part "METHOD PATH" of `text`, with a path's digest.
 std::string_view target_of(std::string_view text);
 
+// Returns RequestName::review, and is faster than parse_request_name().
+Review review_in(std::string_view text);
+
 // Returns `text` with another state of its review.
 std::string with_review(std::string_view text, Review review);
 

@@ -199,6 +199,13 @@ const Digest& key_of(const Record& record) {
                       record);
 }
 
+const StoredKey* stored_key_of(const Record& record) {
+    return std::visit(Overloaded{[](const ReleasedRecord&) -> const StoredKey* { return nullptr; },
+                                 [](const ForgottenRecord&) -> const StoredKey* { return nullptr; },
+                                 [](const auto& r) { return &r.stored; }},
+                      record);
+}
+
 void append_record(std::string& out, const Record& record) {
     Writer to{out};
     std::visit(Overloaded{

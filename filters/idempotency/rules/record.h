@@ -87,6 +87,9 @@ using Record = std::variant<InFlightRecord, DoneRecord, UnknownRecord, ReleasedR
 
 const Digest& key_of(const Record& record);
 
+// Returns null for a record that removes its key.
+const StoredKey* stored_key_of(const Record& record);
+
 // A record is at most this much larger than its response's headers and body.
 inline constexpr std::size_t kRecordOverheadMax = 256 + 3 * PackedLabel::kPartMax;
 

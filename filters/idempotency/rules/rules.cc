@@ -35,7 +35,7 @@ void set_review(KeyState& key, Review review) {
 
 Review review_of(const KeyState& key) {
     if (key.phase != KeyPhase::kDone) return Review::kNone;
-    const Review stored = parse_request_name(key.label.request()).review;
+    const Review stored = review_in(key.label.request());
     return stored == Review::kNone && key.status >= 500 ? Review::kOnRetry : stored;
 }
 
@@ -184,7 +184,7 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
 }
 
 bool holds_uuid(const KeyState& key) {
-    return key.holds_operation() && key.status / 100 != 3 && is_random_uuid(key.label.key());
+    return key.holds_operation() && is_exclusive(key.label.key(), key.status);
 }
 
 bool holds_uuid_of(const KeyState& holder, const KeyedRequest& request, Instant now) {

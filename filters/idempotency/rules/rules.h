@@ -358,6 +358,11 @@ ClaimRequestStep claim(KeyState& key, const ClaimRequest& claim_request, const I
 // that UUID, method and path. A stored redirect does not, because it may only lead to a login page.
 bool holds_uuid(const KeyState& key);
 
+// Returns what holds_uuid() would for a key that holds its operation, and has this client's key and status.
+inline bool is_exclusive(std::string_view client_key, std::uint16_t status) {
+    return status / 100 != 3 && is_random_uuid(client_key);
+}
+
 // Returns true if `holder`, which is not the request's own key, holds the UUID of `request` at `now`.
 bool holds_uuid_of(const KeyState& holder, const KeyedRequest& request, Instant now);
 

@@ -4,12 +4,16 @@
 #include <variant>
 
 #include "base/check.h"
+#include "filters/idempotency/rules/holders.h"
 
 namespace outrider::idempotency {
 namespace {
 
 // A node in the index of keys with an unknown outcome has five words and the allocator's header.
 constexpr std::uint64_t kUnknownIndexBytes = 6 * sizeof(void*);
+
+// The state of a review (label.h) makes a label at most this much larger.
+constexpr std::uint64_t kReviewLabelBytes = 16;
 
 }  // namespace
 
@@ -31,7 +35,8 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
     : limits_(limits),
       anchor_(anchor),
       entries_(limits.keys_expected, DigestHash{secret}),
-      holders_(limits.keys_expected, ByOperation{{secret}}) {
+      secret_(secret),
+      holders_(limits.keys_expected) {
     require(limits.bytes_max.value >= key_bytes() + limits.reserve.value,
             "an idempotency table must have capacity for one key");
     require(limits.reserve.value >= kUnknownIndexBytes,
@@ -46,19 +51,40 @@ std::optional<ClaimRequestEffects> IdempotencyTable::evaluate(Entry* own, const 
         // The request claims nothing, so it needs no generation.
         const ClaimRequestStep step =
             outrider::idempotency::claim(own->second.state, claim_request, policy, {});
-        return ClaimRequestEffects{.persist = std::nullopt, .result = step.result, .awaited = own->first};
+        return ClaimRequestEffects{
+            .persist = note_blocked(*own, claim_request.now), .result = step.result, .awaited = own->first};
     }
 
-    const auto [first, last] = holders_.equal_range(claim_request.request.operation);
-    const auto found = std::find_if(first, last, [&](const Entry* entry) {
-        return entry != own && !entry->second.state.expired(claim_request.now);
-    });
-    if (found == last) return std::nullopt;
-    const Entry* const holder = *found;
+    Entry* const holder = holder_for(own, claim_request);
+    if (holder == nullptr) return std::nullopt;
     return ClaimRequestEffects{
-        .persist = std::nullopt,
+        .persist = note_blocked(*holder, claim_request.now),
         .result = result_for_held_operation(holder->first, holder->second.state, claim_request, policy),
         .awaited = holder->first};
+}
+
+IdempotencyTable::Entry* IdempotencyTable::holder_for(const Entry* own,
+                                                      const ClaimRequest& claim_request) const {
+    for (const std::uint64_t hash : blocker_hashes(claim_request.request, secret_)) {
+        const auto [first, last] = holders_.equal_range(hash);
+        const auto found = std::find_if(first, last, [&](const Entry* entry) {
+            return entry != own && blocks(entry->second.state, claim_request.request, claim_request.now);
+        });
+        if (found != last) return *found;
+    }
+    return nullptr;
+}
+
+std::optional<Record> IdempotencyTable::note_blocked(Entry& entry, Instant now) {
+    KeyState& state = entry.second.state;
+    if (KeyState trial = state; !accepts_reviews() || !note_blocked_retry(trial)) return std::nullopt;
+    if (!make_room(&entry, variable_bytes(state) + kReviewLabelBytes + kUnknownIndexBytes, now))
+        return std::nullopt;
+
+    untrack(entry);
+    note_blocked_retry(state);
+    track(entry);
+    return record_of(entry.first, state, anchor_);
 }
 
 ClaimRequestEffects IdempotencyTable::claim(const ClaimRequest& claim_request,
@@ -81,11 +107,7 @@ ClaimRequestEffects IdempotencyTable::claim(const ClaimRequest& claim_request,
         return {.persist = std::nullopt, .result = StoreFull{room_at}};
     }
 
-    if (entry == nullptr) {
-        entry = &*entries_.try_emplace(key).first;
-        bytes_ += key_bytes();
-        due_.add(*entry, Instant::max());
-    }
+    if (entry == nullptr) entry = &add_entry(key);
     note_dead_response(entry->second);
     untrack(*entry);
     const ClaimRequestStep step =
@@ -109,7 +131,8 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
 // Frees memory for the response of `completion`, or else drops that response.
 void IdempotencyTable::fit_response(const Entry& entry, Completion& completion, Instant now) {
     if (completion.response == nullptr) return;
-    const std::uint64_t size = entry.second.state.label.bytes() + response_bytes(*completion.response);
+    std::uint64_t size = entry.second.state.label.bytes() + response_bytes(*completion.response);
+    if (completion.status >= 500 || completion.grpc_server_error) size += kReviewLabelBytes;
     if (!make_room(&entry, size, now, /*for_response=*/true)) completion.response.reset();
 }
 
@@ -138,11 +161,11 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
 std::vector<ReleasedRecord> IdempotencyTable::invalidate(const Digest& end_user,
                                                          const std::optional<Digest>& spared) {
     std::vector<ReleasedRecord> dropped;
-    const auto [first, last] = holders_.equal_range(end_user);
-    const std::vector<const Entry*> holders(first, last);
-    for (const Entry* const holder : holders) {
-        if (holder->first == spared) continue;
-        Entry& entry = *lookup(holder->first);
+    const auto [first, last] = holders_.equal_range(operation_hash(end_user, secret_));
+    const std::vector<Entry*> holders(first, last);
+    for (Entry* const holder : holders) {
+        if (holder->first == spared || holder->second.state.operation != end_user) continue;
+        Entry& entry = *holder;
         KeyState& state = entry.second.state;
         if (state.phase != KeyPhase::kInFlight) {
             dropped.push_back({.key = entry.first, .generation = state.owner.generation});
@@ -285,7 +308,32 @@ void IdempotencyTable::located(const Digest& key, Generation generation, std::ui
 
 void IdempotencyTable::archived(const Digest& key, Generation generation) {
     Entry* const entry = lookup(key);
-    if (entry != nullptr && entry->second.state.owner.generation == generation) erase(*entry);
+    if (entry == nullptr || needs_review(entry->second.state)) return;
+    if (entry->second.state.owner.generation == generation) erase(*entry);
+}
+
+std::optional<Record> IdempotencyTable::restore(const Digest& key, const KeyState& state, Instant now) {
+    if (Entry* const entry = lookup_live(key, now)) {
+        KeyState& live = entry->second.state;
+        const bool same_claim = live.owner.generation == state.owner.generation;
+        if (!same_claim || live.phase == KeyPhase::kInFlight || state.expires <= live.expires)
+            return std::nullopt;
+        untrack(*entry);
+        for (const auto time :
+             {&KeyState::claimed, &KeyState::attempt_end, &KeyState::expires, &KeyState::ttl_end})
+            live.*time = state.*time;
+        reinsert(*entry);
+        return std::nullopt;
+    }
+
+    if (!make_room(nullptr, variable_bytes(state), now)) return std::nullopt;
+    Entry& entry = add_entry(key);
+    entry.second.state = state;
+    reinsert(entry);
+    last_generation_ = std::max(last_generation_, state.owner.generation);
+    // The archiver needs a position for each final key, even if the write of this record fails.
+    link_newest(entry, newest_ != nullptr ? newest_->second.position : 0);
+    return record_of(key, state, anchor_);
 }
 
 std::optional<OldestKey> IdempotencyTable::oldest() const {
@@ -316,11 +364,7 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         return;
     }
 
-    if (entry == nullptr) {
-        entry = &*entries_.try_emplace(key).first;
-        bytes_ += key_bytes();
-        due_.add(*entry, Instant::max());
-    }
+    if (entry == nullptr) entry = &add_entry(key);
     if (entry->second.state.owner.generation != state.owner.generation) note_dead_response(entry->second);
     untrack(*entry);
     entry->second.state = std::move(state);
@@ -394,6 +438,13 @@ std::optional<ScanPosition> IdempotencyTable::scan(ScanPosition from, std::size_
 
 // ---- Entries ----------------------------------------------------------------------------------------------
 
+IdempotencyTable::Entry& IdempotencyTable::add_entry(const Digest& key) {
+    Entry& entry = *entries_.try_emplace(key).first;
+    bytes_ += key_bytes();
+    due_.add(entry, Instant::max());
+    return entry;
+}
+
 IdempotencyTable::Entry* IdempotencyTable::lookup(const Digest& key) {
     const auto found = entries_.find(key);
     return found == entries_.end() ? nullptr : &*found;
@@ -415,7 +466,8 @@ std::uint64_t IdempotencyTable::variable_bytes(const KeyState& state) const {
     const std::uint64_t label = state.label.bytes();
     if (state.phase == KeyPhase::kInFlight) return label + limits_.reserve.value;
     if (state.phase == KeyPhase::kUnknown) return label + kUnknownIndexBytes;
-    return label + (state.response != nullptr ? response_bytes(*state.response) : 0);
+    return label + (needs_review(state) ? kUnknownIndexBytes : 0) +
+           (state.response != nullptr ? response_bytes(*state.response) : 0);
 }
 
 void IdempotencyTable::track(Entry& entry) {
@@ -425,11 +477,15 @@ void IdempotencyTable::track(Entry& entry) {
 
     if (state.phase == KeyPhase::kInFlight) {
         ++counts_.in_flight;
-    } else if (state.phase == KeyPhase::kUnknown) {
+    } else if (state.phase == KeyPhase::kUnknown || needs_review(state)) {
         ++counts_.unknown;
         unknown_.insert(&entry);
+        if (state.phase == KeyPhase::kDone) review_bytes_ += bytes_of(state);
     } else if (state.phase == KeyPhase::kDone) {
         ++counts_.done;
+    }
+
+    if (state.phase == KeyPhase::kDone) {
         AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
         heap.add(entry, state.claimed);
         if (state.response != nullptr) responses_bytes_ += response_bytes(*state.response);
@@ -445,11 +501,15 @@ void IdempotencyTable::untrack(Entry& entry) {
 
     if (state.phase == KeyPhase::kInFlight) {
         --counts_.in_flight;
-    } else if (state.phase == KeyPhase::kUnknown) {
+    } else if (state.phase == KeyPhase::kUnknown || needs_review(state)) {
         --counts_.unknown;
         unknown_.erase(&entry);
+        if (state.phase == KeyPhase::kDone) review_bytes_ -= bytes_of(state);
     } else if (state.phase == KeyPhase::kDone) {
         --counts_.done;
+    }
+
+    if (state.phase == KeyPhase::kDone) {
         AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
         heap.remove(entry);
         if (state.response != nullptr) responses_bytes_ -= response_bytes(*state.response);
@@ -458,7 +518,9 @@ void IdempotencyTable::untrack(Entry& entry) {
     }
 }
 
-void IdempotencyTable::add_holder(const Entry& entry) {
+void IdempotencyTable::add_holder(Entry& entry) {
+    const KeyState& state = entry.second.state;
+    entry.second.holder_hash = holder_hash(state.operation, state.label, state.status, secret_);
     if (spare_holder_.empty()) {
         holders_.insert(&entry);
         return;
@@ -468,7 +530,7 @@ void IdempotencyTable::add_holder(const Entry& entry) {
 }
 
 void IdempotencyTable::remove_holder(const Entry& entry) {
-    const auto [first, last] = holders_.equal_range(&entry);
+    const auto [first, last] = holders_.equal_range(entry.second.holder_hash);
     spare_holder_ = holders_.extract(std::find(first, last, &entry));
 }
 

@@ -24,8 +24,8 @@
 //   * Apart from forget_after, archived() and a user's next write, a key is dropped only when it has
 //     expired, or when its owner or an operator says that it was not executed. A rejection is replaced only
 //     when the correction gets Forward.
-//   * A key is in the index of operations exactly while it holds an operation, and in the index of unknown
-//     outcomes exactly while its outcome is unknown.
+//   * A key is in the index of holders exactly while it holds an operation, and in the index of unknown
+//     outcomes exactly while its outcome is unknown or it needs review.
 //   * A step takes O(log keys), and so does each step of advance().
 #pragma once
 
@@ -86,14 +86,16 @@ struct EarlyLoss {
 // Returns true if the key's outcome cannot change any more. The key can still expire or be resolved by force,
 // and a correction (rules.h) can replace it if it is a rejection. Only final keys are archived.
 inline bool is_final(const KeyState& key) {
-    return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_end_user;
+    return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_end_user && !needs_review(key);
 }
 
-struct ClaimRequestEffects {        // carried out in this order
-    std::optional<Record> persist;  // durable BEFORE forwarding
+struct ClaimRequestEffects {  // carried out in this order
+    // A claim must be durable BEFORE forwarding. Any other result has a record only if the key `awaited`
+    // needs review from now on.
+    std::optional<Record> persist;
     ClaimResult result;
 
-    // With Wait, the request waits for this key: its own, or the key that holds its operation.
+    // Names the key that blocks the request: its own, or a holder (holders.h). Wait waits for this key.
     Digest awaited{};
 };
 
@@ -117,7 +119,7 @@ struct Advanced {
 struct KeyCounts {
     std::size_t in_flight = 0;  // includes expired leases until advance()
     std::size_t done = 0;
-    std::size_t unknown = 0;
+    std::size_t unknown = 0;  // includes keys that need review
     std::size_t all() const { return in_flight + done + unknown; }
 };
 
@@ -149,7 +151,7 @@ class IdempotencyTable {
     IdempotencyTable& operator=(const IdempotencyTable&) = delete;
 
     // Decides what happens to a request, like claim() in rules.h. The table also checks whether another key
-    // holds the operation, and returns StoreFull if a new key does not fit.
+    // holds the operation or the UUID, and returns StoreFull if a new key does not fit.
     ClaimRequestEffects claim(const ClaimRequest& claim_request, const IdempotencyPolicy& policy);
 
     // These apply an owner's report, like their namesakes in rules.h. A missing key gives kTooLate. A
@@ -191,9 +193,13 @@ class IdempotencyTable {
     // Visits keys from the oldest position on, until `visit` returns false.
     void visit_oldest(const Visitor& visit) const;
 
-    // Drops a key that is durable elsewhere, unless the key has another generation by now. The caller must
-    // find that key itself from now on.
+    // Drops a key that is durable elsewhere, unless the key has another generation or needs review by now.
+    // The caller must find that key itself from now on.
     void archived(const Digest& key, Generation generation);
+
+    // Takes back a key that has left the table, and returns its record. Returns nullopt if the key does not
+    // fit, or is still in the table; `state` may then postpone its expiry.
+    std::optional<Record> restore(const Digest& key, const KeyState& state, Instant now);
 
     // Replaces bytes_max. Without `accepts_keys`, every claim gets StoreFull.
     void set_room(Bytes bytes_max, bool accepts_keys) {
@@ -204,6 +210,10 @@ class IdempotencyTable {
     // Limits the memory used by completed keys of content-based deduplication. At the bound, a content-based
     // claim gets StoreFull.
     void set_room_for_end_users(std::uint64_t bytes) { end_user_bytes_max_ = bytes; }
+
+    // Limits the memory used by keys that need review. At the bound, further keys are not listed for review.
+    void set_room_for_reviews(std::uint64_t bytes) { review_bytes_max_ = bytes; }
+    bool accepts_reviews() const { return review_bytes_ < review_bytes_max_; }
 
     // Returns false if set_room() or set_room_for_end_users() forbids a claim for this request.
     bool accepts(const KeyedRequest& request) const {
@@ -269,19 +279,19 @@ class IdempotencyTable {
         Entry* older = nullptr;
         Entry* newer = nullptr;
         std::uint64_t position = 0;
-        std::size_t due_index = 0;  // in due_
-        std::size_t age_index = 0;  // in an AgeHeap
+        std::uint64_t holder_hash = 0;  // while in holders_
+        std::size_t due_index = 0;      // in due_
+        std::size_t age_index = 0;      // in an AgeHeap
         bool located = false;
     };
 
-    // Hashes and compares entries by their operation.
-    struct ByOperation {
+    // Hashes and compares entries by their holder_hash().
+    struct ByHolderHash {
         using is_transparent = void;
-        static const Digest& of(const Digest& operation) { return operation; }
-        static const Digest& of(const Entry* entry) { return entry->second.state.operation; }
-        std::size_t operator()(const auto& one) const { return hash(of(one)); }
+        static std::uint64_t of(std::uint64_t hash) { return hash; }
+        static std::uint64_t of(const Entry* entry) { return entry->second.holder_hash; }
+        std::size_t operator()(const auto& one) const noexcept { return of(one); }
         bool operator()(const auto& a, const auto& b) const { return of(a) == of(b); }
-        DigestHash hash;
     };
 
     // Orders entries by their key.
@@ -291,7 +301,7 @@ class IdempotencyTable {
         static const Digest& of(const Entry* entry) { return entry->first; }
         bool operator()(const auto& a, const auto& b) const { return of(a) < of(b); }
     };
-    using Holders = std::unordered_multiset<const Entry*, ByOperation, ByOperation>;
+    using Holders = std::unordered_multiset<Entry*, ByHolderHash, ByHolderHash>;
 
     // A binary heap of entries, with the lowest rank on top. Each entry stores its place in `kIndex`.
     template <typename Rank, std::size_t Node::* kIndex>
@@ -354,6 +364,15 @@ class IdempotencyTable {
     std::optional<ClaimRequestEffects> evaluate(Entry* own, const ClaimRequest& claim_request,
                                                 const IdempotencyPolicy& policy);
 
+    // Returns another key that blocks the request, or null.
+    Entry* holder_for(const Entry* own, const ClaimRequest& claim_request) const;
+
+    // Applies note_blocked_retry() to a live entry, and returns its record if it has changed.
+    std::optional<Record> note_blocked(Entry& entry, Instant now);
+
+    // Adds an entry for an absent key. The caller must give it a state, and call reinsert().
+    Entry& add_entry(const Digest& key);
+
     // Finishes a report that has changed the untracked `entry`. The entry is tracked again, or erased.
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
 
@@ -375,7 +394,7 @@ class IdempotencyTable {
     void track(Entry& entry);
     void untrack(Entry& entry);
 
-    void add_holder(const Entry& entry);
+    void add_holder(Entry& entry);
     void remove_holder(const Entry& entry);
 
     // Returns the memory that a key needs beyond key_bytes().
@@ -396,8 +415,10 @@ class IdempotencyTable {
     ClockAnchor anchor_;
     std::unordered_map<Digest, Node, DigestHash> entries_;
 
-    // Indexes the keys by the operation that they hold. After a restart two keys may hold one operation,
-    // because the release of the first may be missing from the log.
+    const std::uint64_t secret_;
+
+    // Indexes the keys by the operation or the UUID that they hold. After a restart two keys may hold one
+    // operation, because the release of the first may be missing from the log.
     Holders holders_;
 
     // A change of state takes an entry out of holders_ and puts it back.
@@ -414,6 +435,8 @@ class IdempotencyTable {
     std::uint64_t final_bytes_ = 0;
     std::uint64_t end_user_bytes_ = 0;
     std::uint64_t end_user_bytes_max_ = UINT64_MAX;
+    std::uint64_t review_bytes_ = 0;
+    std::uint64_t review_bytes_max_ = UINT64_MAX;
     EarlyLoss lost_responses_;
     EarlyLoss lost_keys_;
     bool accepts_keys_ = true;

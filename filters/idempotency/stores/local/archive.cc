@@ -39,10 +39,10 @@ Error unreadable_pack(const PackFiles& files, const Error& cause) {
                     cause, files.path(".*"))};
 }
 
-// Succeeds if the index can still find the pack's keys and operations.
+// Succeeds if the index can still find the pack's keys and holders.
 Result<void> verify_pack_index(const PackFiles& files, const Result<PackSummary>& summary) {
     if (!summary) return summary.error();
-    for (const PackSection section : {kByKey, kByOperation}) {
+    for (const PackSection section : {kByKey, kByOperation, kByClientKey}) {
         if (const Result<IndexWords> words = files.read_section(*summary, section); !words)
             return words.error();
     }
@@ -99,12 +99,12 @@ Result<void> Archive::load(const ClockAnchor& now) {
     head_ = head.value_or(ArchiveHead{.salt = files_.random()});
     Result<void> summaries = load_summaries();
 
-    // Never set the archive's clock earlier than the latest claim in any pack. This way, even if the wall
-    // clock went back, a key expires at most one TTL after startup.
     std::int64_t micros = head ? now.wall.unix_micros - head->offset_micros : 0;
     if (packs_.empty()) micros = now.wall.unix_micros;
-    for (const auto& [id, pack] : packs_)
-        micros = std::max(micros, static_cast<std::int64_t>(pack.summary.last_claim));
+    const std::int64_t floor = packs_.empty() ? micros : clock_floor();
+    micros = std::max(micros, floor);
+    downtime_ = std::chrono::microseconds(micros - floor);
+    set_back_ = {};
     anchor_ = {.instant = now.instant, .wall = {micros}};
     expire(now.instant);
     if (!summaries) return summaries;
@@ -165,6 +165,7 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
 
     Pack& pack = packs_[pack_id];
     pack.has_responses = has(PackFiles::kResponses);
+    pack.kept = true;
     if (summary) {
         pack.summary = *summary;
         return {};
@@ -175,7 +176,7 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
 }
 
 Result<void> Archive::load_filter() {
-    // The filter has one item for each key, and one for its operation.
+    // The filter has one item for each key, and one for what the key holds.
     const std::uint64_t items = 2 * totals_.keys;
 
     // Without this check, the kernel would kill the process during the load, with no explanation. A quarter
@@ -197,14 +198,61 @@ Result<void> Archive::load_filter() {
     for (auto& [id, pack] : packs_) {
         const Result<IndexWords> keys = read_section(id, kByKey);
         if (!keys) return unreadable_pack(files_of(id), keys.error());
-        const Result<IndexWords> operations = read_section(id, kByOperation);
-        if (!operations) return unreadable_pack(files_of(id), operations.error());
-        pack.slot = filter_.add(id, *keys, *operations);
+        const Result<IndexWords> holders = read_holders(id);
+        if (!holders) return unreadable_pack(files_of(id), holders.error());
+        pack.slot = filter_.add(id, *keys, *holders);
     }
     return {};
 }
 
+// Rebuilding an index reads all keys of its pack. Doing that for each index without kByHolder would keep a
+// large store from serving, and could fail on a full disk.
+Result<IndexWords> Archive::read_holders(std::uint64_t pack_id) {
+    Pack& pack = packs_.at(pack_id);
+    Result<IndexWords> holders = files_of(pack_id).read_section(pack.summary, kByHolder);
+    if (holders) return holders;
+
+    pack.by_holder = false;
+    pack.summary.words[kByHolder] = 0;
+    Result<IndexWords> client_keys = read_section(pack_id, kByClientKey);
+    if (!client_keys) return client_keys;
+    return distinct_hashes(std::move(*client_keys));
+}
+
 // ---- The clock --------------------------------------------------------------------------------------------
+
+// The archive's clock is never earlier than the latest claim. This way, even if the wall clock went back, a
+// key expires at most one TTL after startup. A claim after the expiry of another pack does not count: it was
+// made while that pack was kept, and so perhaps by a clock that was ahead.
+std::int64_t Archive::clock_floor() const {
+    std::uint64_t first_expiry = UINT64_MAX;
+    for (const auto& [id, pack] : packs_)
+        first_expiry = std::min(first_expiry, pack.summary.last_expiry);
+
+    std::uint64_t floor = 0;
+    for (const auto& [id, pack] : packs_) {
+        if (pack.summary.last_claim <= first_expiry) floor = std::max(floor, pack.summary.last_claim);
+    }
+    return static_cast<std::int64_t>(floor);
+}
+
+void Archive::set_back(Duration ahead) {
+    const Duration step = std::min(ahead, downtime_) - set_back_;
+    if (!loaded_ || step <= Duration{}) return;
+    set_back_ += step;
+    anchor_.instant += step;
+    update_totals();
+}
+
+void Archive::stop_keeping(Instant now) {
+    if (keep_until_ <= now) return;
+    keep_until_ = now;
+    expire(now);
+}
+
+Instant Archive::deletion_time(const Pack& pack) const {
+    return std::max(instant_of(pack.summary.last_expiry), pack.kept ? keep_until_ : Instant::min());
+}
 
 void Archive::follow_wall_clock(const ClockAnchor& now) {
     using std::chrono::microseconds;
@@ -253,7 +301,7 @@ bool Archive::begin_writing(Instant now) {
 void Archive::add(std::uint64_t pack_id, const Result<PackIndex>& written, Instant now) {
     if (written) {
         const PackFilter::Slot slot =
-            filter_.add(pack_id, written->sections[kByKey], written->sections[kByOperation]);
+            filter_.add(pack_id, written->sections[kByKey], written->sections[kByHolder]);
         packs_[pack_id] = {.summary = written->summary, .slot = slot};
         announce_packs(now);
     } else {
@@ -289,7 +337,7 @@ void Archive::shrink_to(std::uint64_t bytes_max, Instant claimed_by) {
 }
 
 Result<void> Archive::forget(const Digest& key, Instant now) {
-    const auto found = find(key, now, kByKey, Search::kAll);
+    const auto found = find(key, now, Search::kAll);
     if (!found) return found.error();
 
     // The leftover files of a pack whose write failed may also contain the key. Delete those files durably,
@@ -307,7 +355,7 @@ Result<void> Archive::forget(const Digest& key, Instant now) {
 void Archive::expire(Instant now) {
     std::erase_if(packs_, [&](const auto& entry) {
         const auto& [id, pack] = entry;
-        if (instant_of(pack.summary.last_expiry) > now) return false;
+        if (deletion_time(pack) > now) return false;
         if (loaded_) filter_.remove(pack.slot);
         discard(id, pack);
         return true;
@@ -357,7 +405,7 @@ void Archive::update_totals() {
         totals_.keys_bytes +=
             in_whole_blocks(summary.keys_bytes) + in_whole_blocks(summary.offset_of(kPackSections));
         totals_.first_claim = std::min(totals_.first_claim, instant_of(summary.first_claim));
-        totals_.first_expiry = std::min(totals_.first_expiry, instant_of(summary.last_expiry));
+        totals_.first_expiry = std::min(totals_.first_expiry, deletion_time(pack));
         totals_.last_expiry = std::max(totals_.last_expiry, instant_of(summary.last_expiry));
         if (pack.has_responses) {
             totals_.responses_bytes += in_whole_blocks(summary.responses_bytes);

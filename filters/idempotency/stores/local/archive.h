@@ -7,15 +7,20 @@
 // compaction. A pack is deleted when its last key has expired. When the store is full, it deletes only a
 // pack's response file, and keeps its keys.
 //
-// A rejection stays in its pack after a correction (rules/rules.h) has claimed its key.
+// A rejection stays in its pack after a correction (rules/rules.h) has claimed its key. A key that needs
+// review returns to the table, and its entry in the pack is forgotten when an operator resolves the key.
+//
+// The filter has two items for each key: one for its id, and one by which a request with other credentials
+// finds it. The second comes from the index's section kByHolder. An index without that section supplies the
+// client's key instead, which also finds every holder, but needs more reads if many callers share that key.
 //
 // Invariants
 //   * A key's entry in the table hides its archived rejections, and so does a later entry in the archive. If
 //     the correction is released, the rejection counts again, which is safe because neither took effect.
 //   * A request reads only the newest packs that have its key, however often that key was corrected.
 //
-// The archive has its own clock, which never jumps. A jump of the wall clock changes only the offset between
-// the two.
+// The archive has its own clock. A jump of the wall clock changes only the offset between the two, except
+// that set_back() corrects a wall clock that was ahead at startup.
 //
 // Errors
 //   * A key that is in an index, but cannot be read, never counts as absent. After a disk error, its request
@@ -39,6 +44,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/log_throttle.h"
 #include "filters/idempotency/rules/table.h"
 #include "filters/idempotency/stores/local/pack_files.h"
@@ -102,7 +108,7 @@ class Archive {
 
         Instant first_claim = Instant::max();
 
-        // At these times the first and the last pack expire as a whole.
+        // At these times the first pack is deleted, and the last one expires as a whole.
         Instant first_expiry = Instant::max();
         Instant last_expiry = Instant::min();
         EarlyLoss lost_responses;
@@ -135,11 +141,19 @@ class Archive {
     // Returns how many more packs add() can take.
     std::size_t room_for_packs() const { return filter_.free_slots(); }
 
-    // Returns the result for a request whose key or operation (rules/key.h) is archived. That result is never
-    // Forward. Returns nullopt if the archive does not forbid a claim, and StoreFailed until the archive is
-    // loaded. `key_in_table` says that the table has a live entry for the request's key.
+    // Says that the wall clock was `ahead` at the load, so that the packs' keys are younger than they seemed.
+    void set_back(Duration ahead);
+
+    // Keeps the packs that the load will find until `time` or stop_keeping(), even if they have expired.
+    void keep_until(Instant time) { keep_until_ = time; }
+    void stop_keeping(Instant now);
+
+    // Returns the result for a request whose key or holder (rules/holders.h) is archived. That result is
+    // never Forward. Returns nullopt if the archive does not forbid a claim, and StoreFailed until the
+    // archive is loaded. `key_in_table` says that the table has a live entry for the request's key. If the
+    // blocking key needs review from now on, `on_review` gets it with its response.
     std::optional<ClaimResult> result_for(const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
-                                          bool key_in_table);
+                                          bool key_in_table, FunctionRef<void(const ArchivedKey&)> on_review);
 
     // Returns true if result_for() would read the disk.
     bool may_have(const KeyedRequest& request) const;
@@ -147,11 +161,9 @@ class Archive {
     // Says whether find() also reads the packs that can have only replaced entries of a key.
     enum class Search : bool { kNewest, kAll };
 
-    // Returns live entries of a key, or with kByOperation those of an operation. A key has several entries
-    // after a correction or a failure, and the first one is its current state. Fails if the archive is not
-    // loaded, or a pack cannot be read.
-    Result<std::vector<ArchivedKey>> find(const Digest& digest, Instant now, PackSection section = kByKey,
-                                          Search search = Search::kNewest);
+    // Returns live entries of a key. A key has several entries after a correction or a failure, and the first
+    // one is its current state. Fails if the archive is not loaded, or a pack cannot be read.
+    Result<std::vector<ArchivedKey>> find(const Digest& id, Instant now, Search search = Search::kNewest);
 
     // Returns the cursor with which list() begins, or an empty string if there is nothing to list.
     std::string first_cursor() const;
@@ -187,6 +199,12 @@ class Archive {
         PackFilter::Slot slot = 0;
         bool has_responses = true;
 
+        // The filter has the pack's section kByHolder, instead of kByClientKey.
+        bool by_holder = true;
+
+        // keep_until() applies to the pack.
+        bool kept = false;
+
         // These say that the pack's damage was logged, and that a loss of keys was logged.
         bool damage_reported = false;
         bool loss_reported = false;
@@ -209,11 +227,26 @@ class Archive {
         std::weak_ptr<const StoredResponse> response;
     };
 
+    // Says where a pack's index may list a holder.
+    struct Probe {
+        std::uint64_t pack_id = 0;
+        PackSection section{};
+        std::uint64_t hash = 0;
+    };
+
     // These functions are defined in archive.cc.
     Result<void> load(const ClockAnchor& now);
     Result<void> load_summaries();
     Result<void> load_summary(std::uint64_t pack_id, const std::vector<std::string>& sorted_names);
     Result<void> load_filter();
+
+    // Reads the words that the filter needs to find a pack's holders, and sets Pack::by_holder.
+    Result<IndexWords> read_holders(std::uint64_t pack_id);
+
+    // Returns the earliest time that the archive's clock can have.
+    std::int64_t clock_floor() const;
+
+    Instant deletion_time(const Pack& pack) const;
     void follow_wall_clock(const ClockAnchor& now);
     Result<void> save_head();
     void expire(Instant now);
@@ -237,6 +270,12 @@ class Archive {
     PackFiles files_of(std::uint64_t pack_id) const;
 
     // These functions are defined in archive_read.cc.
+
+    std::vector<Probe> holder_probes(const KeyedRequest& request) const;
+    Result<std::optional<ArchivedKey>> find_holder(const KeyedRequest& request, Instant now);
+
+    // Sets the response in the key's state, unless the response is damaged.
+    Result<void> load_response(ArchivedKey& key);
 
     // Rebuilds a pack's index from its file of keys. `cause` says why the stored index cannot be used.
     Result<PackIndex> rebuild_index(std::uint64_t pack_id, const Error& cause);
@@ -272,6 +311,12 @@ class Archive {
     std::optional<Instant> lower_offset_at_;
 
     ClockAnchor anchor_;
+
+    // The load has put the archive's clock this far after clock_floor(), and set_back() has undone a part.
+    Duration downtime_{};
+    Duration set_back_{};
+
+    Instant keep_until_ = Instant::min();
     std::map<std::uint64_t, Pack> packs_;
     PackFilter filter_;
     Totals totals_;

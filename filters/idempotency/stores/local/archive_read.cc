@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/wal/durable_file.h"
 #include "base/wal/format.h"
+#include "filters/idempotency/rules/holders.h"
 #include "filters/idempotency/stores/local/archive.h"
 
 namespace outrider::idempotency {
@@ -51,7 +52,8 @@ bool replaces_rejection(const ArchivedKey& entry, const ArchivedKey& other) {
 }  // namespace
 
 std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request,
-                                               const IdempotencyPolicy& policy, bool key_in_table) {
+                                               const IdempotencyPolicy& policy, bool key_in_table,
+                                               FunctionRef<void(const ArchivedKey&)> on_review) {
     const auto unreadable = [&](const Error& error) -> ClaimResult {
         // The index shows that there was an earlier request, but its outcome is lost. UnknownReason has no
         // value for damage, so kRestart is used instead.
@@ -77,44 +79,82 @@ std::optional<ClaimResult> Archive::result_for(const ClaimRequest& claim_request
         return archived.rejected && (key_in_table || would_forward(archived, claim_request, policy));
     };
     if (own->empty() || yields(own->front().state)) {
-        // The same request may have been sent earlier with other credentials. The earlier request would then
-        // be stored under another key, but with the same operation digest (rules/key.h).
-        const auto holders = find(claim_request.request.operation, claim_request.now, kByOperation);
-        if (!holders) return unreadable(holders.error());
-        if (holders->empty()) return std::nullopt;
-        return result_for_held_operation(holders->front().id, holders->front().state, claim_request, policy);
+        // The same request may have been sent earlier with other credentials, and so under another key.
+        auto found = find_holder(claim_request.request, claim_request.now);
+        if (!found) return unreadable(found.error());
+        if (!*found) return std::nullopt;
+        ArchivedKey& holder = **found;
+        if (note_blocked_retry(holder.state) && load_response(holder)) on_review(holder);
+        return result_for_held_operation(holder.id, holder.state, claim_request, policy);
     }
 
     ArchivedKey& key = own->front();
-    if (key.response) {
-        const auto response = read_response(key);
-        if (response) {
-            key.state.response = *response;
-        } else if (is_damage(response.error())) {
-            note_damage(key.pack_id, PackFiles::kResponses, response.error());
-        } else {
-            return unreadable(response.error());
-        }
-    }
+    if (const Result<void> loaded = load_response(key); !loaded) return unreadable(loaded.error());
+    if (note_blocked_retry(key.state)) on_review(key);
     // The archived entry still applies, so claim() only computes the result. It claims nothing, needs no
     // generation, and asks for no write.
     return claim(key.state, claim_request, policy, Generation{}).result;
 }
 
-bool Archive::may_have(const KeyedRequest& request) const {
-    const auto listed = [this](PackSection section, const Digest& digest) {
-        return !filter_.candidates(index_hash(head_.salt, section, digest.raw())).empty();
-    };
-    return loaded_ && (listed(kByKey, request.key) || listed(kByOperation, request.operation));
+Result<void> Archive::load_response(ArchivedKey& key) {
+    if (!key.response) return {};
+    const auto response = read_response(key);
+    if (response) {
+        key.state.response = *response;
+    } else if (is_damage(response.error())) {
+        note_damage(key.pack_id, PackFiles::kResponses, response.error());
+    } else {
+        return response.error();
+    }
+    return {};
 }
 
-Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now, PackSection section,
-                                               Search search) {
+bool Archive::may_have(const KeyedRequest& request) const {
+    if (!loaded_) return false;
+    return !filter_.candidates(index_hash(head_.salt, kByKey, request.key.raw())).empty() ||
+           !holder_probes(request).empty();
+}
+
+std::vector<Archive::Probe> Archive::holder_probes(const KeyedRequest& request) const {
+    std::vector<Probe> probes;
+    if (packs_.empty()) return probes;
+    for (const std::uint64_t hash : blocker_index_hashes(head_.salt, request)) {
+        for (const std::uint64_t pack_id : filter_.candidates(hash)) {
+            if (packs_.at(pack_id).by_holder) probes.push_back({pack_id, kByHolder, hash});
+        }
+    }
+
+    const std::uint64_t client_key = index_hash(head_.salt, kByClientKey, request.label.key);
+    for (const std::uint64_t pack_id : filter_.candidates(client_key)) {
+        if (packs_.at(pack_id).by_holder) continue;
+        if (request.exclusive_template.empty()) {
+            probes.push_back(
+                {pack_id, kByOperation, index_hash(head_.salt, kByOperation, request.operation.raw())});
+        } else {
+            probes.push_back({pack_id, kByClientKey, client_key});
+        }
+    }
+    return probes;
+}
+
+Result<std::optional<ArchivedKey>> Archive::find_holder(const KeyedRequest& request, Instant now) {
+    for (const Probe& probe : holder_probes(request)) {
+        const auto offsets = offsets_in(probe.pack_id, probe.section, probe.hash);
+        if (!offsets) return offsets.error();
+        for (const std::uint64_t offset : *offsets) {
+            auto key = read_key(probe.pack_id, offset, now);
+            if (!key || (*key && blocks((*key)->state, request, now))) return key;
+        }
+    }
+    return std::optional<ArchivedKey>();
+}
+
+Result<std::vector<ArchivedKey>> Archive::find(const Digest& id, Instant now, Search search) {
     if (!loaded_) return Error{problem_};
     std::vector<ArchivedKey> found;
-    const std::uint64_t hash = index_hash(head_.salt, section, digest.raw());
-    const auto last_claim_of = [this](std::uint64_t id) {
-        return instant_of(packs_.at(id).summary.last_claim);
+    const std::uint64_t hash = index_hash(head_.salt, kByKey, id.raw());
+    const auto last_claim_of = [this](std::uint64_t pack_id) {
+        return instant_of(packs_.at(pack_id).summary.last_claim);
     };
     auto candidates = filter_.candidates(hash);
     std::ranges::sort(candidates, std::greater(), last_claim_of);
@@ -126,7 +166,7 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
     Instant replaced_before = Instant::min();
     for (const std::uint64_t pack_id : candidates) {
         if (search == Search::kNewest && last_claim_of(pack_id) < replaced_before) break;
-        const auto offsets = offsets_in(pack_id, section, hash);
+        const auto offsets = offsets_in(pack_id, kByKey, hash);
         if (!offsets) return offsets.error();
         for (const std::uint64_t offset : *offsets) {
             auto read = read_key(pack_id, offset, now);
@@ -134,8 +174,7 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
             std::optional<ArchivedKey>& key = *read;
             if (!key) continue;
             // The index holds only hashes, which may collide.
-            const Digest& stored = section == kByKey ? key->id : key->state.operation;
-            if (stored != digest) continue;
+            if (key->id != id) continue;
             replaced_before = std::max(replaced_before, key->state.claimed - 2 * kClockStep);
             // A failure can leave several entries for one key. Callers use the first entry, so put an entry
             // that has a response at the front.

@@ -18,10 +18,14 @@ constexpr std::uint64_t kFilesOnDisk = 64;
 constexpr std::uint64_t kLogReserveFiles = 16;
 constexpr std::uint64_t kLogBytesPerTableByte = 3;
 
+// The table's memory and the disk are at least this many times as large as the keys that need review.
+constexpr std::uint64_t kReviewsPerTable = 4;
+constexpr std::uint64_t kReviewsPerDisk = 32;
+
 constexpr std::uint64_t kDiskBytesMin = std::uint64_t{1} << 20;
 constexpr std::uint64_t kDiskBytesMax = std::uint64_t{1} << 40;
-// Besides its record, each key takes a header and three words in the index.
-constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + 3 * kPackWordBytes;
+// Besides its record, each key takes a header, and a word in each section of the index.
+constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + kPackSections * kPackWordBytes;
 // The writer thread writes at most this many packs in one task.
 constexpr std::size_t kPacksAtOnce = 64;
 constexpr std::int64_t kPacksPerTtl = 24;
@@ -221,6 +225,9 @@ void Archiver::enforce_limits() {
         why_full_ = {};
     }
 
+    // Expired keys are kept after a start only in case the clock is wrong, which is no reason to refuse keys.
+    if (!why_full_.empty()) archive_.stop_keeping(now_);
+
     const std::uint64_t room = std::max(table_room, table_reserve());
     // After a restart, the keys recovered from the log may exceed the table's memory limit. Reject new keys
     // until the backlog is archived, because new keys would evict responses that have not been archived yet.
@@ -230,6 +237,10 @@ void Archiver::enforce_limits() {
     // Limit the keys of content-based deduplication to a fixed share of the table. Those keys are never
     // archived, so without a limit, a client that poses as many users could fill the table.
     table_.set_room_for_end_users(2 * file_bytes());
+
+    // Keys that need review are not archived either. Without a limit, a long outage of the service would fill
+    // the table or the disk, and new keys would be refused long after that outage.
+    table_.set_room_for_reviews(std::min(room / kReviewsPerTable, disk_bytes_max_ / kReviewsPerDisk));
 }
 
 Usage Archiver::disk_usage(const Demand& demand) const {

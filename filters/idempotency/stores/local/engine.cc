@@ -116,7 +116,9 @@ void LocalEngine::make_rounds() {
     if (settings_.kind == config::StoreKind::kLog) {
         ask_archive = [this](const ClaimRequest& claim_request, const IdempotencyPolicy& policy,
                              bool key_in_table) {
-            return archive_->result_for(claim_request, policy, key_in_table);
+            return archive_->result_for(claim_request, policy, key_in_table, [this](const ArchivedKey& key) {
+                if (rounds_->table().accepts_reviews()) rounds_->restore(key.id, key.state);
+            });
         };
     }
     rounds_ = std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, env_.wall()},
@@ -216,6 +218,8 @@ Result<void> LocalEngine::open_log() {
                                  on_record, on_end);
     if (!opened) return opened.error();
     log_ = std::move(*opened);
+    if (!log_->recovery().created) startup_ = Startup{.log_bytes = log_->disk_bytes()};
+    if (rounds_->clock_doubt().keeps_packs()) archive_->keep_until(started_ + ClockDoubt::kTime);
 
     // The last segment's age is unknown, so it is measured from the oldest key. Otherwise, frequent restarts
     // would keep that segment from ever being rotated.
@@ -234,6 +238,7 @@ Result<void> LocalEngine::open_log() {
 
 std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& replies) {
     if (archive_ && !archive_->loaded()) maintain_archive();
+    follow_startup_clock();
     const Instant now = env_.clock();
     rewrite_if_due(now);
     rounds_->begin(now);
@@ -307,7 +312,7 @@ void LocalEngine::sweep(Instant now) {
 bool LocalEngine::log_wants_moves() const {
     if (!log_ || !log_->problem().empty()) return false;
     const std::uint64_t log_bytes_max = 4 * segment_bytes_ + 2 * rounds_->table().stored_bytes();
-    return rounds_->must_move() || log_->disk_bytes() > log_bytes_max;
+    return rounds_->must_move() || (log_->disk_bytes() > log_bytes_max && !keeps_log());
 }
 
 Result<void> LocalEngine::commit() {
@@ -340,7 +345,7 @@ void LocalEngine::maintain() {
     if (!log_) return;
 
     disk_forecast_.observe(now, archiver_->disk_usage(rounds_->demand()));
-    log_->maintain(rounds_->low_water());
+    log_->maintain(keeps_log() ? 0 : rounds_->low_water());
     if (log_->failed()) return;
 
     segment_bytes_ = std::min(env_.segment_bytes_max, archiver_->file_bytes());
@@ -359,6 +364,7 @@ std::optional<Instant> LocalEngine::next_due() const {
     if (archiver_) consider(archiver_->next_due());
     if (log_ && !log_->failed()) consider(rounds_->rewrite_due());
     if (log_ && !log_->failed() && sweep_) consider(sweep_->at);
+    if (startup_) consider(started_ + ClockDoubt::kTime);
     return due;
 }
 
@@ -399,9 +405,11 @@ Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
     if (!archived) return archived.error();
     KeyPage page{.keys = {}, .cursor = archived->cursor};
     for (const ArchivedKey& key : archived->keys) {
-        // An archived rejection may since have been replaced by a corrected request with the same key, so
-        // look up the key's current state. The key may then be listed twice, but never in an outdated state.
-        Result<KeyView> view = key.state.rejected ? inspect(key.id) : view_of(key, now);
+        // An archived rejection may since have been replaced by a corrected request with the same key, and a
+        // key that needs review is back in the table. So look up the key's current state. The key may then be
+        // listed twice, but never in an outdated state.
+        const bool may_be_outdated = key.state.rejected || rounds_->table().find(key.id) != nullptr;
+        Result<KeyView> view = may_be_outdated ? inspect(key.id) : view_of(key, now);
         if (!view && is_damage(view.error())) continue;
         if (!view) return view.error();
         if (view->phase != KeyPhase::kAbsent && query.phase.value_or(view->phase) == view->phase)
@@ -416,9 +424,12 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, const Resolution& resol
     if (archiver_) archiver_->finish_writing();
     const Instant now = env_.clock();
 
-    // After a failure, a key may be in both the table and the archive. The archive's copy is removed first,
-    // so that an error leaves the key unchanged.
-    if (archive_ && resolution.outcome == Resolution::kForceNotExecuted &&
+    // After a failure, or if it needs review, a key may be in both the table and the archive. A release
+    // removes the archive's copy first, so that an error leaves the key unchanged.
+    const KeyState* const state = rounds_->table().find(key);
+    const bool may_have_copy = archive_ && state != nullptr && state->phase == KeyPhase::kDone;
+    const bool releases = resolution.outcome != Resolution::kExecuted;
+    if (archive_ && releases && (may_have_copy || resolution.outcome == Resolution::kForceNotExecuted) &&
         rounds_->table().would_resolve(key, resolution, now).resolved == Resolved::kResolved) {
         if (const Result<void> forgotten = archive_->forget(key, now); !forgotten) return forgotten.error();
     }
@@ -430,6 +441,8 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, const Resolution& resol
         rounds_->resolve(key, resolution);
         // The resolution has woken the key's waiters, and one of them may have claimed the key.
         static_cast<void>(commit());
+        // If this fails, the key can at worst be listed for review again.
+        if (may_have_copy && !releases) static_cast<void>(archive_->forget(key, now));
     }
     rounds_->take_replies(replies);
 

@@ -16,6 +16,12 @@
 //   * An expired response is deleted from disk within 40 s plus a twelfth of the longest TTL. Segments are
 //     rotated by age, so their keys expire together. A sweep moves the live keys out of a segment that
 //     contains an expired response.
+//
+// A machine can boot with its clock ahead, which makes all keys look expired. So after a start with a
+// doubtful clock (local/clock_doubt.h), the files with such keys are kept for a while, although the keys
+// count as absent. If the clock is set back in that time, or the store is opened again with the right time,
+// the keys return. The packs are not kept once the store is full, nor the log once it has grown by eight
+// segments.
 #pragma once
 
 #include <cstddef>
@@ -129,6 +135,12 @@ class LocalEngine {
         Instant at{};
     };
 
+    // Describes the start of a log store, while its clock may still turn out to have been ahead.
+    struct Startup {
+        std::uint64_t log_bytes = 0;
+        Duration ahead{};  // corrected so far
+    };
+
     LocalEngine(const config::StoreSettings& settings, Environment env);
 
     Result<std::unique_ptr<wal::FileLock>> take_lock(const std::string& file) const;
@@ -147,6 +159,11 @@ class LocalEngine {
     void maintain_archive();
     void sweep(Instant now);
     void rewrite_if_due(Instant now);
+
+    // These three are defined in engine_clock.cc. restore_from_log() returns false if the log is unreadable.
+    bool keeps_log() const;
+    void follow_startup_clock();
+    bool restore_from_log(const ClockAnchor& now);
 
     // Returns true if keys should move, so that the oldest segments can be deleted.
     bool log_wants_moves() const;
@@ -181,6 +198,7 @@ class LocalEngine {
     std::unique_ptr<Archiver> archiver_;
 
     std::uint64_t segment_bytes_ = 0;
+    std::optional<Startup> startup_;
 
     // Kind memory has no log, and numbers its records with this counter.
     std::uint64_t next_position_ = 1;

@@ -180,7 +180,7 @@ void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
     const Instant now = options_.clock();
     if (now >= presence_check_at_) check_presence();
     if (failed()) {
-        if (reopen_at_ && now >= *reopen_at_) reopen(now);
+        if (reopen_at_ && now >= *reopen_at_) reopen(now, [](auto, auto) { return Result<void>(); });
         return;
     }
     trim(low_water, now);
@@ -189,8 +189,13 @@ void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
 
 // ---- Reopening --------------------------------------------------------------------------------------------
 
-void LocalLog::reopen(Instant now) {
-    if (const auto opened = reopen_wal(); !opened) {
+bool LocalLog::read_again(const OnRecord& on_record) {
+    reopen(options_.clock(), on_record);
+    return !failed();
+}
+
+void LocalLog::reopen(Instant now, const OnRecord& on_record) {
+    if (const auto opened = reopen_wal(on_record); !opened) {
         if (options_.errors != nullptr) options_.errors->add();
         if (problem_ != opened.error().message) log_error("store {}: {}", options_.store, opened.error());
         problem_ = opened.error().message;
@@ -209,10 +214,11 @@ void LocalLog::reopen(Instant now) {
     problem_.clear();
 }
 
-Result<void> LocalLog::reopen_wal() {
+Result<void> LocalLog::reopen_wal(const OnRecord& on_record) {
     wal_.reset();  // releases its lock
-    auto opened = wal::Wal::open(files_, options_.directory, wal_options(),
-                                 [](const wal::Entry&) { return Result<void>(); });
+    auto opened = wal::Wal::open(files_, options_.directory, wal_options(), [&](const wal::Entry& entry) {
+        return on_record(entry.payload, entry.index.value);
+    });
     if (!opened) return opened.error();
 
     if ((*opened)->log_id() != log_id_ || (*opened)->next_index() < confirmed_) {

@@ -75,6 +75,10 @@ class LocalLog {
     // others follow without gaps. Fails on a disk error, and while failed() is true.
     Result<std::uint64_t> write(std::span<const std::string_view> records);
 
+    // Opens the log again, and passes every record to `on_record`. If that fails, returns false, and the log
+    // is reopened later as after a failed fsync.
+    bool read_again(const OnRecord& on_record);
+
     // Returns true if the log must be reopened. Some records of the failed write() may then be in the log.
     bool failed() const { return wal_ == nullptr || wal_->failed(); }
 
@@ -124,9 +128,9 @@ class LocalLog {
     void on_write_succeeded();
 
     // Calls reopen_wal(), logs the result, and plans the next attempt after a failure.
-    void reopen(Instant now);
+    void reopen(Instant now, const OnRecord& on_record);
 
-    Result<void> reopen_wal();
+    Result<void> reopen_wal(const OnRecord& on_record);
 
     // Calls release_segments(), and logs and retries a failure.
     void trim(std::optional<std::uint64_t> low_water, Instant now);

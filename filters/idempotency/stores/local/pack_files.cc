@@ -155,7 +155,9 @@ Result<IndexWords> PackFiles::read_section(const PackSummary& summary, PackSecti
     const Result<std::string> bytes =
         read_part(files, path(kIndex), summary.offset_of(section), summary.words[section] * kPackWordBytes);
     if (!bytes) return bytes.error();
-    std::optional<IndexWords> words = decode_pack_section(*bytes, summary.checks[section]);
+    std::optional<IndexWords> words = section == kByHolder
+                                          ? decode_holder_section(*bytes, summary, salt, id)
+                                          : decode_pack_section(*bytes, summary.checks[section]);
     if (!words) return damage_at(path(kIndex), summary.offset_of(section));
     return std::move(*words);
 }

@@ -34,8 +34,7 @@ PackFilter::PackFilter(Bytes max_memory, std::uint64_t items_expected)
         bucket.reserve(mean + mean / 6);
 }
 
-PackFilter::Slot PackFilter::add(std::uint64_t pack_id, const IndexWords& keys,
-                                 const IndexWords& operations) {
+PackFilter::Slot PackFilter::add(std::uint64_t pack_id, const IndexWords& keys, const IndexWords& holders) {
     require(free_slots() != 0, "a pack needs a free slot");
     buckets_.resize(std::size_t{1} << bucket_bits_);
 
@@ -46,10 +45,10 @@ PackFilter::Slot PackFilter::add(std::uint64_t pack_id, const IndexWords& keys,
     const Slot slot = free_.back();
     free_.pop_back();
 
-    slots_[slot] = {.pack_id = pack_id, .items = static_cast<std::uint32_t>(keys.size() + operations.size())};
+    slots_[slot] = {.pack_id = pack_id, .items = static_cast<std::uint32_t>(keys.size() + holders.size())};
     live_items_ += slots_[slot].items;
     insert(keys, slot);
-    insert(operations, slot);
+    insert(holders, slot);
     return slot;
 }
 

@@ -37,7 +37,7 @@ class PackFilter {
 
     // Adds the hashes in two sections of a pack's index, and returns the pack's slot. free_slots() must not
     // be 0.
-    Slot add(std::uint64_t pack_id, const IndexWords& keys, const IndexWords& operations);
+    Slot add(std::uint64_t pack_id, const IndexWords& keys, const IndexWords& holders);
 
     // Hides a pack from candidates() at once. sweep() frees the pack's items and its slot later.
     void remove(Slot slot);

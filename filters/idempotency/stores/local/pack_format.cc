@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/little_endian.h"
+#include "filters/idempotency/rules/holders.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -125,6 +126,19 @@ std::uint64_t index_hash(std::uint64_t salt, PackSection section, std::string_vi
     return pack_check(value.substr(0, PackedLabel::kPartMax), salt + section) & ~kOffsetMask;
 }
 
+std::vector<std::uint64_t> blocker_index_hashes(std::uint64_t salt, const KeyedRequest& request) {
+    std::vector<std::uint64_t> hashes = blocker_hashes(request, salt + kByHolder);
+    for (std::uint64_t& hash : hashes)
+        hash &= ~kOffsetMask;
+    return hashes;
+}
+
+IndexWords distinct_hashes(IndexWords words) {
+    const auto same_hash = [](std::uint64_t a, std::uint64_t b) { return (a ^ b) <= kOffsetMask; };
+    words.erase(std::unique(words.begin(), words.end(), same_hash), words.end());
+    return words;
+}
+
 std::vector<std::uint64_t> entry_offsets(const IndexWords& words, std::optional<std::uint64_t> hash) {
     const auto first = hash ? std::lower_bound(words.begin(), words.end(), *hash) : words.begin();
     const auto last = hash ? std::upper_bound(first, words.end(), *hash | kOffsetMask) : words.end();
@@ -154,8 +168,13 @@ void PackIndex::add(std::uint64_t salt, const PackEntry& entry, std::uint64_t of
         sections[section].push_back(index_hash(salt, section, value) | offset / kPackWordBytes);
     };
     add_word(kByKey, stored.key.raw());
-    if (!stored.rejected) add_word(kByOperation, stored.operation.raw());
     add_word(kByClientKey, stored.label.key());
+    if (stored.rejected) return;
+
+    add_word(kByOperation, stored.operation.raw());
+    const std::uint64_t hash =
+        holder_hash(stored.operation, stored.label, entry.record.status, salt + kByHolder);
+    sections[kByHolder].push_back((hash & ~kOffsetMask) | offset / kPackWordBytes);
 }
 
 bool PackIndex::add_file(std::uint64_t salt, std::uint64_t pack_id, std::string_view keys) {
@@ -184,6 +203,10 @@ std::string PackIndex::finish(std::uint64_t salt, std::uint64_t pack_id, std::ui
         body += bytes;
     }
 
+    std::ranges::sort(sections[kByHolder]);
+    summary.words[kByHolder] = sections[kByHolder].size() + 1;
+    body += encode_checked(sections[kByHolder], salt + pack_id);
+
     IndexWords head;
     for (const std::uint64_t* member : members_of(summary))
         head.push_back(*member);
@@ -204,12 +227,18 @@ std::optional<PackSummary> decode_pack_summary(std::string_view bytes, std::uint
         return std::nullopt;
     if (std::max(summary.keys_bytes, summary.responses_bytes) > kPackFileBytesMax) return std::nullopt;
     if (std::ranges::max(summary.words) > summary.keys_bytes / kPackEntryHeaderBytes) return std::nullopt;
+    summary.words[kByHolder] = summary.words[kByOperation] + 1;
     return summary;
 }
 
 std::optional<IndexWords> decode_pack_section(std::string_view bytes, std::uint64_t check) {
     if (pack_check(bytes) != check) return std::nullopt;
     return decode_words(bytes);
+}
+
+std::optional<IndexWords> decode_holder_section(std::string_view bytes, const PackSummary& summary,
+                                                std::uint64_t salt, std::uint64_t pack_id) {
+    return decode_checked(bytes, summary.words[kByHolder] * kPackWordBytes, salt + pack_id);
 }
 
 std::string encode_archive_head(const ArchiveHead& head) {

@@ -14,8 +14,10 @@
 //   24   8  check of the response
 //   32   …  a record of type 35 (rules/record.h)
 // ID.index      can be rebuilt from ID.keys. It holds 8-byte words: the check of the summary with the seed
-//               salt + id, the members of PackSummary, and the three sections. A section is sorted. Each of
-//               its words has 40 bits of a salted hash, and below them an entry's offset divided by 8.
+//               salt + id, the members of PackSummary, and the sections. A section is sorted. Each of its
+//               words has 40 bits of a salted hash, and below them an entry's offset divided by 8. The last
+//               section, kByHolder, is optional. The summary omits it: it has as many words as kByOperation,
+//               and follows its own check, which has the seed salt + id.
 //
 // The file "archive" holds three words: the check of the other two, and the members of ArchiveHead.
 // The file "manifest" holds the check of its other words, and the members of ManifestContent.
@@ -76,15 +78,21 @@ void append_pack_entry(std::string& keys, std::uint64_t pack_id, const PackEntry
 std::optional<PackEntry> decode_pack_entry(std::string_view bytes, std::uint64_t pack_id,
                                            std::uint64_t offset);
 
-// An index has three sections. They find entries by the key's digest, by the operation (rules/key.h), and by
-// the key as its client sent it.
-enum PackSection : std::uint8_t { kByKey, kByOperation, kByClientKey, kPackSections };
+// The sections of an index find entries by the key's digest, by the operation (rules/key.h), by the key as
+// its client sent it, and by holder_hash() (rules/holders.h).
+enum PackSection : std::uint8_t { kByKey, kByOperation, kByClientKey, kByHolder, kPackSections };
 
 // Holds 8-byte words of a file, usually one section of ID.index. Each word of a section locates one entry.
 using IndexWords = std::vector<std::uint64_t>;
 
 // Returns the hash under which a section lists `value`. Its low kPackOffsetBits are zero.
 std::uint64_t index_hash(std::uint64_t salt, PackSection section, std::string_view value);
+
+// Returns the hashes under which kByHolder may list a key that blocks `request`.
+std::vector<std::uint64_t> blocker_index_hashes(std::uint64_t salt, const KeyedRequest& request);
+
+// Returns one word for each different hash in the sorted `words`.
+IndexWords distinct_hashes(IndexWords words);
 
 // Returns the byte offsets of the entries with this hash, in ascending order. Without a hash, returns those
 // of all entries. `words` must be sorted.
@@ -102,7 +110,8 @@ struct PackSummary {
     std::uint64_t keys_bytes = 0;
     std::uint64_t responses_bytes = 0;
 
-    // These are each section's number of words, and its checksum.
+    // These are each section's number of words, and its checksum. For kByHolder, the number includes the
+    // section's own check, and checks[] is unused.
     std::array<std::uint64_t, kPackSections> words{};
     std::array<std::uint64_t, kPackSections> checks{};
 
@@ -158,6 +167,8 @@ std::string encode_manifest(const ManifestContent& content);
 std::optional<PackSummary> decode_pack_summary(std::string_view bytes, std::uint64_t salt,
                                                std::uint64_t pack_id);
 std::optional<IndexWords> decode_pack_section(std::string_view bytes, std::uint64_t check);
+std::optional<IndexWords> decode_holder_section(std::string_view bytes, const PackSummary& summary,
+                                                std::uint64_t salt, std::uint64_t pack_id);
 std::optional<ArchiveHead> decode_archive_head(std::string_view bytes);
 std::optional<ManifestContent> decode_manifest(std::string_view bytes);
 

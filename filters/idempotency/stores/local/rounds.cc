@@ -20,12 +20,6 @@ std::uint64_t waiter_number(WaiterId id) {
     return static_cast<std::uint64_t>(id);
 }
 
-// Returns false for a record that removes its key.
-bool is_state(const Record& record) {
-    return !std::holds_alternative<ReleasedRecord>(record) &&
-           !std::holds_alternative<ForgottenRecord>(record);
-}
-
 // A scan's cursor is "BUCKETS-NEXT".
 std::string cursor_of(const ScanPosition& position) {
     return fmt::format("{}-{}", position.buckets, position.next);
@@ -48,6 +42,7 @@ LocalRounds::LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uin
     : limits_(limits),
       ask_archive_(std::move(ask_archive)),
       anchor_(anchor),
+      clock_doubt_(anchor.wall),
       table_(limits.table, anchor, secret),
       waiting_(limits.waiting_max) {}
 
@@ -55,6 +50,7 @@ Result<void> LocalRounds::recover(std::string_view bytes, std::uint64_t position
     const Result<Record> record = decode_record(bytes);
     if (!record) return record.error();
     table_.recover(*record, position, now);
+    clock_doubt_.add(*record);
     next_position_ = position + 1;
     return {};
 }
@@ -130,6 +126,8 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
             {.key = claim_request.request.key, .owner = forward->owner, .reply = replies_.size()});
         write(*effects.persist, forward->owner.generation);
         record_infos_.back().is_claim = true;
+    } else if (effects.persist) {
+        write(*effects.persist, table_.find(effects.awaited)->owner.generation);
     }
     if (const auto* wait = std::get_if<Wait>(&effects.result)) {
         const auto id = waiting_.park(effects.awaited, wait->until);
@@ -202,6 +200,11 @@ void LocalRounds::apply_settle(Ticket ticket, SettleCommand command) {
     if (effects.wake) wake(command.key);
 }
 
+void LocalRounds::restore(const Digest& key, const KeyState& state) {
+    if (const std::optional<Record> record = table_.restore(key, state, now_))
+        write(*record, state.owner.generation);
+}
+
 Resolved LocalRounds::propose(const Digest& key, const Resolution& resolution) {
     const ResolveEffects effects = table_.would_resolve(key, resolution, now_);
     if (effects.persist) write(*effects.persist, table_.find(key)->owner.generation);
@@ -244,7 +247,7 @@ void LocalRounds::write(const Record& record, Generation generation) {
     const std::size_t before = encoded_.size();
     if (limits_.log) append_record(encoded_, record);
     record_infos_.push_back({.id = {.key = key_of(record), .generation = generation},
-                             .is_state = is_state(record),
+                             .is_state = stored_key_of(record) != nullptr,
                              .size = encoded_.size() - before});
 }
 
@@ -392,8 +395,9 @@ Result<KeyPage> LocalRounds::list(const KeyQuery& query, Instant now) const {
     std::size_t read = 0;
     const auto collect = [&](const Digest& key, const KeyState& state) {
         const KeyPhase phase = phase_at(state, now);
-        if (phase != KeyPhase::kAbsent && query.phase.value_or(phase) == phase &&
-            (!query.key || state.label.has_key(*query.key)))
+        const bool has_phase = query.phase.value_or(phase) == phase ||
+                               (query.phase == KeyPhase::kUnknown && needs_review(state));
+        if (phase != KeyPhase::kAbsent && has_phase && (!query.key || state.label.has_key(*query.key)))
             page.keys.push_back(view_of(key, state, now));
         ++read;
         return read < kScanKeys && page.keys.size() < kPageKeys;

@@ -37,6 +37,7 @@
 #include "base/time.h"
 #include "filters/idempotency/rules/table.h"
 #include "filters/idempotency/rules/waiting.h"
+#include "filters/idempotency/stores/local/clock_doubt.h"
 #include "filters/idempotency/stores/local/forecast.h"
 #include "filters/idempotency/stores/store.h"
 
@@ -135,6 +136,9 @@ class LocalRounds {
     // first round.
     Result<void> recover(std::string_view bytes, std::uint64_t position, Instant now);
 
+    // Describes the records that recover() has loaded.
+    const ClockDoubt& clock_doubt() const { return clock_doubt_; }
+
     // Reports the wall clock. After a forward step or a suspend, a restart would expire the log's records too
     // early. So must_move() then asks for all keys to be written again.
     void set_wall(Instant now, WallTime wall);
@@ -148,6 +152,9 @@ class LocalRounds {
 
     // Applies one command. Its records and its reply join the round, unless the request is parked.
     void apply(Command command);
+
+    // Calls IdempotencyTable::restore(), and adds the key's record to the round.
+    void restore(const Digest& key, const KeyState& state);
 
     // Returns what an operator's resolution would do, and for kResolved adds its record. The key changes only
     // in resolve(), so a failed write leaves the key as it was.
@@ -198,8 +205,8 @@ class LocalRounds {
     // Describes a key of the table. A missing key has the phase kAbsent.
     KeyView inspect(const Digest& key, Instant now) const;
 
-    // Returns the next page of the table's keys. Keys with an unknown outcome come from an index; any other
-    // query scans all keys. The only error is an invalid cursor.
+    // Returns the next page of the table's keys. Keys with an unknown outcome, and those that need review,
+    // come from an index; any other query scans all keys. The only error is an invalid cursor.
     Result<KeyPage> list(const KeyQuery& query, Instant now) const;
 
     // Fills in the members of `status` that describe the table and the parked requests.
@@ -280,6 +287,7 @@ class LocalRounds {
     const AskArchive ask_archive_;
     Demand demand_;
     ClockAnchor anchor_;
+    ClockDoubt clock_doubt_;
     IdempotencyTable table_;
     WaitingList waiting_;
     std::unordered_map<std::uint64_t, Parked> parked_;  // by WaiterId

@@ -419,6 +419,10 @@ class World {
         if (resolution == Resolution::kNotExecuted) {
             keys_.at(key).ttl_end = {};
             keys_.at(key).told = 0;  // a crash may undo this
+            // A key that needs review is done, and the record of its response may still be pending.
+            for (Pending& pending : pending_) {
+                if (pending.key == key && !pending.forward) pending.generation = 0;
+            }
         }
         pending_.push_back({std::move(effects.persist), std::nullopt, std::nullopt, key, 0});
         ask_again(list_.wake(key));

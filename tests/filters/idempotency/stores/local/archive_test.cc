@@ -463,7 +463,8 @@ TEST_F(LocalArchive, ExpiredFilesAreDeletedOnAFullDiskWithoutReportingLoss) {
     restart();
     const std::string identity = status().identity.id;
     fill(0, 1000);
-    ASSERT_GT(status().segments, 1u);
+    for (std::uint64_t key = 1000; status().segments == 1; ++key)
+        ASSERT_TRUE(pay(key));
     disk_.capacity = 0;
     store_.time += 26h;
     store_.pass_time(1s);
@@ -593,6 +594,7 @@ TEST_F(LocalArchive, AnUnreadablePackIsNamedAndTheOthersStillExpire) {
     restart();
     EXPECT_NE(result_in<StoreFailed>(store_.ask(900)), nullptr);
     EXPECT_THAT(status().problem, HasSubstr("delete " + pack + ".*"));
+    store_.pass_time(ClockDoubt::kTime + 15s);
     EXPECT_EQ(file_with(receipt(0)), "");
 
     disk_.unreadable_paths.clear();
@@ -624,7 +626,7 @@ TEST_F(LocalArchive, PowerLossDuringDeletionOrReleaseLosesNoOtherKey) {
         SCOPED_TRACE(changes);
         store_.time += 48h;
         restart();
-        store_.pass_time(1s);
+        store_.pass_time(ClockDoubt::kTime);
         for (const std::uint64_t from : {0, 10}) {
             store_.policy.ttl = from == 0 ? 2min : 24h;
             fill(from, from + 10, 100'000);
@@ -723,6 +725,77 @@ TEST_F(LocalArchive, AClockThatWasSetFarBackKeepsAKeyForOneTtlMore) {
     EXPECT_TRUE(replays(0));
     store_.pass_time(2h);
     EXPECT_TRUE(pay(0));
+}
+
+// Keys 0 to 499 are in the archive and in the log, and an hour old.
+class ClockAhead : public LocalArchive {
+  protected:
+    void boot(Duration ahead) {
+        store_.segment_bytes = 64 << 10;
+        restart();
+        fill(0, 500);
+        store_.time += 1h;
+        store_.wall_error = ahead;
+        restart();
+    }
+};
+
+TEST_F(ClockAhead, KeysReturnWhenTheClockIsSetBackAndExpireOnTime) {
+    boot(48h);
+    EXPECT_TRUE(pay(0)) << "an expired key is not replayed";
+    store_.pass_time(9min);
+    store_.wall_error = {};
+    EXPECT_EQ(replayed(0, 500), 500U);
+    store_.pass_time(22h);
+    restart();
+    EXPECT_EQ(replayed(0, 500), 500U);
+    store_.pass_time(1h);
+    EXPECT_TRUE(replays(0));
+    fill(1, 500);
+}
+
+TEST_F(ClockAhead, KeysReturnAfterARestartWithTheRightTime) {
+    boot(48h);
+    fill(1000, 1100);
+    store_.pass_time(9min);
+    restart();
+    store_.pass_time(1min);
+    store_.wall_error = {};
+    restart();
+    store_.pass_time(20min);
+    EXPECT_EQ(replayed(0, 500) + replayed(1000, 1100), 600U);
+}
+
+TEST_F(ClockAhead, PacksThatWereWrittenMeanwhileDoNotExpireTheOthers) {
+    boot(48h);
+    fill(1000, 1150, /*padding=*/50);
+    store_.wall_error = {};
+    store_.round({});
+    restart();
+    EXPECT_EQ(replayed(0, 500) + replayed(1000, 1150), 650U);
+}
+
+TEST_F(ClockAhead, ByLessThanTheTtlShortensNoTtl) {
+    boot(12h);
+    store_.wall_error = {};
+    store_.round({});
+    store_.pass_time(22h);
+    EXPECT_EQ(replayed(0, 500), 500U);
+}
+
+TEST_F(ClockAhead, AKeyThatHasExpiredSinceTheStartStaysExpired) {
+    boot(48h);
+    store_.policy = {.ttl = 1min, .attempt = 30s};
+    ASSERT_TRUE(pay(1000));
+    store_.pass_time(2min);
+    store_.wall_error = {};
+    EXPECT_TRUE(pay(1000));
+}
+
+TEST_F(ClockAhead, IsBelievedAfterTenMinutes) {
+    boot(48h);
+    store_.pass_time(ClockDoubt::kTime);
+    EXPECT_EQ(file_with(receipt(1)) + file_with(receipt(499)), "");
 }
 
 TEST_F(LocalArchive, TheForecastSaysWhenTheDiskIsFullAndWhatTheTtlNeeds) {
