@@ -363,7 +363,8 @@ CLI::Option* add_key_argument(CLI::App& command, std::vector<std::string>& keys)
 }
 
 void add_selection_options(CLI::App& list, KeySelection& selection) {
-    list.add_option("--state", selection.state, "List only keys in this state")
+    list.add_option("--state", selection.state,
+                    "List only keys in this state; unknown includes a stored 5xx that has blocked a retry")
         ->transform([](const std::string& text) { return text == "in-flight" ? "in_flight" : text; })
         ->check(CLI::IsMember({"unknown", "in_flight", "done"}));
     list.add_option("--service", selection.service, "List only keys of this service")->check(check_not_empty);

@@ -49,13 +49,16 @@ bool is_form(const EncodedBody& body) {
 
 }  // namespace
 
+bool EncodedBody::compressed() const {
+    return !content_encoding.empty() && !iequals(content_encoding, "identity");
+}
+
 std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers) {
     const auto for_all = [&](const BodyValue& value) {
         return std::vector<BodyValue>(pointers.size(), value);
     };
     if (body.bytes.empty()) return for_all(absent_value());
-    if (!body.content_encoding.empty() && !iequals(body.content_encoding, "identity"))
-        return for_all(unreadable_value("the body is compressed"));
+    if (body.compressed()) return for_all(unreadable_value("the body is compressed"));
 
     std::string_view text = body.bytes;
     BodyValue payload;

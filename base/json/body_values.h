@@ -46,6 +46,8 @@ struct EncodedBody {
     std::string_view bytes;
     std::string_view content_type{};
     std::string_view content_encoding{};
+
+    bool compressed() const;
 };
 
 // Returns one result for each pointer, in the same order. Each pointer must be valid and not empty.

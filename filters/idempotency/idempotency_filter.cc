@@ -15,6 +15,8 @@
 #include "filters/filter.h"
 #include "filters/idempotency/content.h"
 #include "filters/idempotency/content_copies.h"
+#include "filters/idempotency/header_digests.h"
+#include "filters/idempotency/key_in_body.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/request_identity.h"
 #include "filters/selector.h"
@@ -116,10 +118,8 @@ BodyValue select_key_parts(const Context& context, const config::IdempotencySett
     }
     std::vector<BodyValue> in_body;
     if (!pointers.empty()) {
-        in_body = read_body_values({context.body != nullptr ? *context.body : std::string_view(),
-                                    context.request->value_of(http::FieldId::kContentType),
-                                    context.request->value_of("Content-Encoding")},
-                                   pointers);
+        const std::string_view bytes = context.body != nullptr ? *context.body : std::string_view();
+        in_body = read_body_values(encoded_body(*context.request, bytes), pointers);
     }
 
     auto next_in_body = in_body.begin();
@@ -167,6 +167,7 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
                                                       : key_of(context, settings, key));
     context.key->from_content = end_user.has_value();
     if (end_user) context.key->end_user = *end_user;
+    if (!end_user && !settings.webhook()) add_header_digests(context, *context.key);
     return Continue{};
 }
 
@@ -213,6 +214,14 @@ FilterStatus read_key_parts(Context& context, const config::IdempotencySettings&
         return refuse_malformed_key(context, "The idempotency key is malformed: " + key.text + ".");
     if (settings.require)
         return refuse_missing_key(context, "This route requires an idempotency key: " + key.text + ".");
+    // A webhook's sender cannot change its requests, so a refusal would lose the event.
+    if (!settings.webhook() && context.body != nullptr && key.kind == BodyValue::Kind::kUnreadable) {
+        const EncodedBody body = encoded_body(*context.request, *context.body);
+        if (body.compressed() && may_be_json(body))
+            return refuse_malformed_key(context,
+                                        "The idempotency key cannot be read from a compressed body. "
+                                        "Send the request without Content-Encoding.");
+    }
 
     context.key_outcome = KeyOutcome::kKeyless;
     // Record the reason only if it points to a problem. An ordinary client may omit its key, but a webhook

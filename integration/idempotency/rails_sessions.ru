@@ -21,7 +21,6 @@ Shop.routes.draw do
 end
 
 class ApplicationController < ActionController::Base
-  # The guide's line goes here.
 end
 
 class ShopController < ApplicationController

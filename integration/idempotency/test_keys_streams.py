@@ -1,4 +1,5 @@
 """Streams and uploads that work without an idempotency key also work with one."""
+import gzip
 import hashlib
 import queue
 import random
@@ -8,8 +9,9 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.idempotency.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body, post,
-                                       post_bytes, posted, problem_of, sidecar_with, state_of, waiting)
+from harness.idempotency.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body,
+                                       keys_command, post, post_bytes, posted, problem_of, sidecar_with,
+                                       state_of, waiting)
 from harness.protocols.grpc_calls import Hangs
 from harness.protocols.grpc_peers import GrpcServer, begin, channel, result
 from harness.sidecar import wait_until
@@ -184,7 +186,7 @@ def test_any_other_response_without_client_is_read_until_its_end_or_attempt_end(
                                                 (True, b"application/x-ndjson; charset=utf-8")])
 def test_a_stream_without_client_is_closed_once_it_is_too_large_to_store(subject, leaves_first, kind):
     with endpoints(events := Events(200 * EVENT_CHUNK + b"4\r\nlast\r\n", kind)) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB", "on_unknown": "reexecute"})
+        sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB"})
         with posted(sidecar, key := fresh_key()) as client:
             first_event(client)
             if not leaves_first:
@@ -195,9 +197,9 @@ def test_a_stream_without_client_is_closed_once_it_is_too_large_to_store(subject
             clock.advance(2)
             assert state_of(sidecar, key) == "in_flight"
             events.open()
-        wait_until(lambda: state_of(sidecar, key) == "done")
+        wait_until(lambda: state_of(sidecar, key) == "unknown")
         assert app.connections[0].closed_by_proxy.wait(DEADLINE)
-        problem_of(post(sidecar, key), 409, "done")
+        problem_of(post(sidecar, key), 409, "unknown")
         assert heads(app) == 1
 
 
@@ -209,7 +211,7 @@ def test_a_grpc_stream_without_client_is_canceled_once_it_is_too_large_to_store(
             next(stream)
             stream.cancel()
         wait_until(endless.ended.is_set, DEADLINE / 2)
-        wait_until(lambda: state_of(sidecar, key) == "done")
+        wait_until(lambda: state_of(sidecar, key) == "unknown")
 
 
 @pytest.mark.parametrize("timeout", [{}, {"timeout": "5m"}], ids=["default", "given"])
@@ -275,20 +277,20 @@ def test_an_upload_is_executed_once_and_unknown_if_it_breaks_off(subject):
 
 @both_protocols
 @pytest.mark.parametrize("framing", ["length", "chunked"])
-def test_the_declared_length_and_the_first_bytes_identify_an_upload(subject, framing, http2):
+def test_each_byte_of_an_upload_is_compared(subject, framing, http2):
     body = BODY[:200_000]
     with endpoints(digests) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
         assert upload(sidecar, key, body, framing, http2).body == digest(body)
-        assert replayed(upload(sidecar, key, changed(body, LIMIT), framing)) == (201, digest(body))
-        problem_of(upload(sidecar, key, changed(body, LIMIT - 1), framing), 422, "reused")
-        assert upload(sidecar, key, body + b"x", framing).status == (422 if framing == "length" else 201)
+        for other in changed(body, LIMIT - 1), changed(body, LIMIT), changed(body, len(body) - 1), body + b"x":
+            problem_of(upload(sidecar, key, other, framing, http2), 422, "reused")
+        assert replayed(upload(sidecar, key, body, framing, http2)) == (201, digest(body))
         assert heads(app) == 1
 
 
 def test_a_multipart_upload_may_change_its_boundary(subject):
-    def send(boundary, name=b"a"):
-        body = b"--%s\r\n\r\n%s\r\n--%s\r\n\r\n%s\r\n--%s--\r\n" % (boundary, name, boundary, BODY, boundary)
+    def send(boundary, name=b"a", file=BODY):
+        body = b"--%s\r\n\r\n%s\r\n--%s\r\n\r\n%s\r\n--%s--\r\n" % (boundary, name, boundary, file, boundary)
         return post(sidecar, key, body=body,
                     fields=[("Content-Type", "multipart/form-data; boundary=" + boundary.decode())])
 
@@ -297,6 +299,18 @@ def test_a_multipart_upload_may_change_its_boundary(subject):
         first = send(b"one")
         assert replayed(send(b"a-longer-one")) == (201, first.body)
         problem_of(send(b"one", b"b"), 422, "reused")
+        problem_of(send(b"two", file=changed(BODY, len(BODY) - 1)), 422, "reused")
+
+
+def test_an_upload_whose_response_has_no_digest_is_replayed(subject):
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
+        with RawClient(sidecar.port) as client:
+            client.send(upload_head(key) + BODY[:MIB])
+            wait_until(lambda: heads(app) == 1)
+        wait_until(lambda: state_of(sidecar, key) == "unknown")
+        assert keys_command(sidecar, "resolve", key, "--executed", "--status", "202").returncode == 0
+        assert replayed(upload(sidecar, key, BODY)) == (202, b"")
 
 
 def test_an_upload_that_expects_100_gets_one(subject):
@@ -312,19 +326,35 @@ def test_an_upload_that_expects_100_gets_one(subject):
 
 
 @pytest.mark.parametrize("fields", [[], [("Connection", "close")]], ids=["keep-alive", "close"])
-def test_a_replay_comes_at_once_and_waits_for_a_slow_upload(subject, fields):
+def test_a_replay_waits_for_the_end_of_a_slow_upload(subject, fields):
     with endpoints(digests) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
         upload(sidecar, key, BODY)
         with RawClient(sidecar.port) as client:
             client.send(upload_head(key, fields=fields) + BODY[:MIB])
-            assert replayed(client.response()) == (201, digest(BODY))
             clock.advance(8)
             sidecar.json("/clusters")
-            client.send(BODY[MIB:])
-            assert client.send_error is None
+            assert replayed(client.request(BODY[MIB:], b"POST")) == (201, digest(BODY))
             if not fields:
                 assert client.request(post_bytes(fresh_key())).status == 201
+
+
+@both_protocols
+@pytest.mark.parametrize("leaves", [True, False])
+def test_a_retry_that_stops_sending_leaves_the_response_for_the_next(subject, leaves, http2):
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL, timeout="4s"), fresh_key()
+        upload(sidecar, key, body := BODY[:200_000])
+        wait_until_idle(sidecar)
+        with clock.stopped(), RawClient(sidecar.port, http2=http2) as client:
+            client.send(upload_head(key, len(body)) + body[:4 * LIMIT])
+            wait_until(lambda: b"/pay" in sidecar.admin("/requests").body)
+            if leaves:
+                client.reset()
+            else:
+                clock.advance(4.1)
+                assert client.response().status == 504
+        assert replayed(upload(sidecar, key, body)) == (201, digest(body))
 
 
 @both_protocols
@@ -387,6 +417,8 @@ def test_an_early_refusal_ends_an_upload(subject, code, state):
         with RawClient(sidecar.port) as client:
             assert client.request(upload_head(key) + BODY[:2 * LIMIT]).status == code
         assert state_of(sidecar, key) == state
+        if state == "done":
+            assert replayed(upload(sidecar, key, BODY)) == (code, b"no")
 
 
 @both_protocols
@@ -407,6 +439,7 @@ def test_an_early_success_is_stored_only_if_its_upload_ends(subject, ends, http2
                 assert wait_until(lambda: app.requests)[0].body == body
         if ends:
             assert replayed(upload(sidecar, key, body)) == (202, b"later")
+            problem_of(upload(sidecar, key, changed(body, len(body) - 1)), 422, "reused")
         else:
             problem_of(upload(sidecar, key, body), 409, "unknown")
 
@@ -420,15 +453,30 @@ def test_a_large_delivery_with_its_key_in_a_field_is_executed_once(subject):
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
-def test_a_key_is_not_read_from_an_upload(subject, framing):
-    body = b'{"id":"a"}'.ljust(200_000)
+def test_json_that_is_too_large_to_read_its_key_from_is_refused(subject, framing):
     with endpoints(digests) as (app,):
         sidecar = subject.serve(app.port, idempotency={"key": ["json:/id"], **SMALL})
-        assert [upload(sidecar, "unused", body, framing).body for _ in range(2)] == [digest(body)] * 2
-        subject.wait_for_outcomes(keyless=2)
+        problem_of(upload(sidecar, "unused", b' {"id":"a"}'.ljust(200_000), framing), 413, "too-large")
+        assert heads(app) == 0
+        assert [upload(sidecar, "unused", BODY, framing).body for _ in range(2)] == [digest(BODY)] * 2
+        subject.wait_for_outcomes(keyless=2, too_large=1)
         wait_until(lambda: "the body is larger than max_request" in str(sidecar.json("/overview")["alerts"]))
         subject.serve(app.port, idempotency={"key": ["json:/id"], "require": True, **SMALL})
-        problem_of(upload(sidecar, "unused", body, framing), 413, "too-large")
+        problem_of(upload(sidecar, "unused", BODY, framing), 413, "too-large")
+
+
+@pytest.mark.parametrize("mode, kind, refused", [
+    ("request", "application/json", True), ("request", "application/vnd.api+json; charset=utf-8", True),
+    ("request", "application/x-www-form-urlencoded", True), ("request", "image/png", False),
+    ("webhook", "application/json", False)])
+def test_an_unread_body_is_forwarded_only_if_it_is_a_webhook_or_not_json(subject, mode, kind, refused):
+    with endpoints(digests) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"mode": mode, "key": ["json:/id"], **SMALL})
+        fields = [("Content-Type", kind)]
+        large = post(sidecar, body=b'{"id":"a"}'.ljust(2 * LIMIT), fields=fields)
+        zipped = post(sidecar, body=gzip.compress(b'{"id":"a"}'), fields=[*fields, ("Content-Encoding", "gzip")])
+        assert (large.status, zipped.status, heads(app)) == ((413, 400, 0) if refused else (201, 201, 2))
+        assert (b"compressed body" in zipped.body) == refused
 
 
 # ---- gRPC calls that stay open -----------------------------------------------------------------------------

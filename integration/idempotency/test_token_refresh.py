@@ -3,7 +3,6 @@ import contextlib
 import gzip
 import json
 import pathlib
-import re
 import shutil
 import tomllib
 
@@ -11,7 +10,7 @@ import pytest
 
 from harness import Process, accepts, free_port
 from harness.idempotency.keyed import assert_replay, fresh_key, post, post_bytes, problem_of
-from harness.guide_text import GUIDES, Section
+from harness.guide_text import Section
 from harness.sidecar import ConfigText, Sidecar, app, ask
 from harness.tiers import PATH
 from harness.wire import Truncated, chunked
@@ -19,7 +18,6 @@ from harness.wire import Truncated, chunked
 pytestmark = pytest.mark.needs("nginx")
 
 SCRIPT, SITE, CONFIG = map(ConfigText, Section("token-refresh", "Identify the user with nginx").blocks)
-RISKS = Section("token-refresh", "Risks")
 SCOPE = ', scope = ["header:X-User"]'
 NJS = pathlib.Path("/usr/lib/nginx/modules/ngx_http_js_module.so")
 
@@ -215,16 +213,8 @@ def test_a_new_scope_is_rejected_by_a_reload_and_executes_a_retry_again_after_a_
         assert pay(api, token).body == b"payment 2"
 
 
-def test_a_419_is_replayed_unless_it_releases_the_key(api):
-    def statuses(one):
-        return [pay(one, one.issue(), ("X-CSRF-Token", csrf)).status for csrf in ("stale", "valid")]
-
-    assert statuses(api) == [419, 419]
-    setting = re.search(r"^    (not_executed = .*)$", RISKS.text, re.M)[1]
-    with serving(CONFIG.replace(SCOPE, f"{SCOPE}, {setting}")) as fixed:
-        assert statuses(fixed) == [419, 201]
-    reference = (GUIDES.parent / "reference/config-idempotency.md").read_text()
-    assert setting.split(" = ")[1].replace(" 419,", "").replace("]", ', "UNAUTHENTICATED"') in reference
+def test_a_retry_with_a_fresh_csrf_token_is_executed(api):
+    assert [pay(api, api.issue(), ("X-CSRF-Token", csrf)).status for csrf in ("stale", "valid")] == [419, 201]
 
 
 def test_the_extra_request_spends_a_single_use_token(api):
@@ -240,11 +230,9 @@ def test_the_extra_request_spends_a_single_use_token(api):
 class Rails(Server):
     name = "rails"
 
-    def __init__(self, controller_line=""):
+    def __init__(self):
         super().__init__()
-        source = ConfigText(pathlib.Path(__file__).with_name("rails_sessions.ru").read_text())
-        (self.directory / "config.ru").write_text(
-            source.replace("# The guide's line goes here.", controller_line))
+        shutil.copy(pathlib.Path(__file__).with_name("rails_sessions.ru"), self.directory / "config.ru")
 
     def command(self):
         return ["puma", "--environment", "production", "--bind", f"tcp://127.0.0.1:{self.port}"]
@@ -295,12 +283,10 @@ def test_a_retry_with_a_re_encrypted_cookie_is_replayed_only_with_the_scope():
 
 
 @with_rails
-@pytest.mark.parametrize("line, statuses", [("", [422, 422]), (*RISKS.blocks, [403, 201])],
-                         ids=["default", "guide"])
-def test_a_stale_csrf_token_blocks_the_retry_unless_rails_sends_403(line, statuses):
-    with Rails(line) as rails, in_front_of(rails) as gateway:
+def test_a_stale_csrf_token_does_not_block_the_retry():
+    with Rails() as rails, in_front_of(rails) as gateway:
         ann = Browser(gateway, "ann")
         ann.csrf = Browser(gateway, "ann").csrf  # of another session
         stale = ann.pay("order-1")
         ann.load_form()
-        assert [stale.status, ann.pay("order-1").status] == statuses
+        assert [stale.status, ann.pay("order-1").status] == [422, 201]

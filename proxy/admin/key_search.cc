@@ -87,8 +87,9 @@ void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::s
     });
 }
 
-std::string_view cause_text(idempotency::UnknownReason why) {
-    switch (why) {
+std::string_view cause_text(const KeyView& entry) {
+    if (entry.needs_review()) return "the service responded with a server error, which has blocked a retry";
+    switch (entry.why) {
         case idempotency::UnknownReason::kAborted:
             return "the connection to the service was lost";
         case idempotency::UnknownReason::kLeasePassed:
@@ -114,7 +115,7 @@ Json entry_json(const std::string& store, const KeyView& entry) {
                 {"path", request.path},
                 {"request_id", request.id},
                 {"state", state_name(entry.phase)}};
-    if (entry.phase == KeyPhase::kUnknown) out["cause"] = cause_text(entry.why);
+    if (entry.phase == KeyPhase::kUnknown || entry.needs_review()) out["cause"] = cause_text(entry);
     if (entry.phase == KeyPhase::kDone) {
         if (entry.status != 0) out["status"] = entry.status;
         out["replayable"] = entry.replayable;

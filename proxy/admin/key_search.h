@@ -45,6 +45,6 @@ Json entry_json(const std::string& store, const idempotency::KeyView& entry);
 std::string entry_text(const idempotency::KeyView& entry);
 
 // Returns a phrase that tells an operator why a key's outcome is unknown.
-std::string_view cause_text(idempotency::UnknownReason why);
+std::string_view cause_text(const idempotency::KeyView& entry);
 
 }  // namespace outrider::proxy

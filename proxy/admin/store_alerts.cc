@@ -33,7 +33,7 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
             "attempt_end time. Then run `outrider keys resolve KEY` with --executed if the request took "
             "effect, or with --not-executed only if it did not (docs/guides/unknown-keys.md)."};
     for (const idempotency::KeyView& key : store.unknown_keys)
-        alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key.why)));
+        alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key)));
     if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)
         alert.details.push_back("and " + std::to_string(unknown - named) + " more");
     out.push_back(std::move(alert));

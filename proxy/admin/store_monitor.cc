@@ -87,7 +87,7 @@ void StoreMonitor::Polled::on_unknown_keys(idempotency::KeyPage page) {
 void StoreMonitor::Polled::log_unknown_keys() {
     for (const idempotency::KeyView& key : log.take_batch()) {
         log_warning("store {}: the outcome of {} is unknown: {}", report.name, entry_text(key),
-                    cause_text(key.why));
+                    cause_text(key));
     }
 }
 

@@ -247,7 +247,8 @@ constexpr Problem kProblems[] = {
         "partition). That request may have taken effect: check its result before you use a new key.",
         rejection("the idempotency key was used for a different request"), "urn:outrider:idempotency:reused"),
     row(kKeyOtherCredentials, 409, "http_request_error", Flag::kKeyConflict, kFinal,
-        "This request was already sent with this idempotency key, but with different credentials, by a "
+        "This request was already sent with this idempotency key, but with different credentials or headers, "
+        "by a "
         "different caller or to a different host. The original request may have taken effect; this one was "
         "not executed. Check the result of the operation; do not retry with a new key.",
         rejection("the idempotency key was used with different credentials",
@@ -300,7 +301,7 @@ constexpr Problem kProblems[] = {
              "Give bidirectional streaming methods a route without idempotency keys."),
         "urn:outrider:idempotency:open-stream", grpc::Code::kFailedPrecondition),
     row(kKeyBodyTooLarge, 413, "http_request_error", Flag::kClientProtocolError, kFinal,
-        "The body is too large to read the required idempotency key from it.",
+        "The body is too large to read the idempotency key from it.",
         hint("the body is too large to read the idempotency key from", "route.idempotency.max_request",
              kRaiseSize),
         "urn:outrider:idempotency:too-large"),

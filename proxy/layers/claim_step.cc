@@ -22,8 +22,7 @@ std::string done_detail(std::uint16_t status) {
         status == 0 ? "took effect, but its response was lost, or an operator resolved the key without "
                       "supplying a response"
                     : "completed with status " + std::to_string(status) +
-                          ", or began a stream that was closed after its client had disconnected. Its "
-                          "response was not stored: it was too large, or the store had no space for it";
+                          ". Its response was not stored: it was too large, or the store had no space for it";
     return "The original request with this idempotency key " + what +
            ". Check the result of the operation; do not retry with a new key.";
 }

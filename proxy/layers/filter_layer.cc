@@ -7,6 +7,7 @@
 #include "base/json/body_values.h"
 #include "base/member_timer.h"
 #include "base/units.h"
+#include "filters/idempotency/key_in_body.h"
 #include "proxy/layers/relay.h"
 #include "proxy/layers/whole_body.h"
 #include "proxy/request/worker_context.h"
@@ -106,12 +107,18 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         const Duration spent = layer_.worker_.loop().now() - request_->began;
         loop().schedule(body_deadline_,
                         std::max(request_->context.route->timeout_or_default() - spent, Duration(0)));
-        body_.start();
+        // start() skips the body if its declared length is too large, but a vague type needs its first bytes.
+        if (settings().mode == config::KeyMode::kRequest && filters::has_vague_type(received())) {
+            body_.collect();
+        } else {
+            body_.start();
+        }
     }
 
   private:
     const config::IdempotencySettings& settings() const { return *request_->context.idempotency_settings(); }
     Bytes size_max() const { return settings().max_request; }
+    EncodedBody received() const { return filters::encoded_body(request_->head(), request_->body.text()); }
 
     void on_whole_body() override {
         stop_waiting();
@@ -140,7 +147,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
             return;
         }
 
-        if (too_large && !settings().require) {
+        if (too_large && !settings().require && (settings().webhook() || !filters::may_be_json(received()))) {
             request_->context.key_outcome = filters::KeyOutcome::kKeyless;
             request_->context.why_keyless = "the body is larger than max_request";
             start_inner(layer_);

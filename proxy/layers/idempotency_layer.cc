@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/overloaded.h"
 #include "filters/idempotency/content_copies.h"
+#include "filters/idempotency/header_digests.h"
 #include "filters/request_identity.h"
 #include "filters/selector.h"
 #include "proxy/layers/idempotent_request.h"
@@ -37,10 +38,10 @@ bool speaks_grpc(const Request& request) {
 idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
     const filters::Context& context = request.context;
     const std::string& service = context.node->service;
-    // A key is "exclusive" if it is a random UUID on an exactly-once route. For such a key, the store
-    // compares the paths in the labels to recognize a retry. Equivalent paths must look the same, so use the
-    // path as the route spells it (/refund for /Refund). Different paths must look different, so add a digest
-    // if a long path is truncated.
+    // A key is "exclusive" if it is a random UUID. For such a key, the store compares the paths in the labels
+    // to recognize a retry. Equivalent paths must look the same, so use the path as the route spells it
+    // (/refund for /Refund). Different paths must look different, so add a digest if a long path is
+    // truncated.
     const bool respelled = exclusive && !context.route_spelling.empty();
     return {.route = request.route->settings->name,
             .key = std::string(context.key->text),
@@ -49,7 +50,9 @@ idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
                  .grpc = speaks_grpc(request),
                  .method = request.head().method_text(),
                  .path = respelled ? context.route_spelling : request.head().path(),
-                 .service = service.empty() ? context.idempotency_settings()->key_namespace : service},
+                 .service = service.empty() ? context.idempotency_settings()->key_namespace : service,
+                 .headers = context.key->headers,
+                 .sender = context.key->sender},
                 exclusive ? idempotency::LongPath::kCutWithDigest : idempotency::LongPath::kCut)};
 }
 
@@ -77,6 +80,19 @@ bool has_room_for_replay(const Budget& budget, std::size_t bytes) {
 std::size_t whole_body_max(const filters::Context& context) {
     return idempotency::whole_body_max(sent_content_type(*context.request).value_or(""),
                                        context.idempotency_settings()->max_request.value);
+}
+
+// Returns true if the fingerprint covers only the start of the body, although the rest is compared too.
+bool is_upload(const Request& request) {
+    return !request.context.idempotency_settings()->webhook() && !request.context.key->from_content &&
+           request.body.size() > whole_body_max(request.context);
+}
+
+RefuseKey no_memory_for_replay() {
+    return {KeyOutcome::kConflict,
+            {Failure::kKeyInFlight,
+             "The original request with this idempotency key completed, but the proxy does not have enough "
+             "memory to replay its response right now. Retry with the same key."}};
 }
 
 // Returns the digest that detects when an idempotency key is reused for a different request. `body` is the
@@ -317,6 +333,9 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->claim = request_->arena.copy(allowed.claim_header);
     request_->attempt_end = allowed.attempt_end;
+    if (is_upload(*request_))
+        upload_ =
+            std::make_unique<UploadRecorder>(*request_, sent_content_type(request_->head()).value_or(""));
     prepare_to_send(SendTime::kLater);
     start_inner(*layer_.next_);
 }
@@ -373,10 +392,7 @@ void IdempotentRequest::on_second_claim(const idempotency::ClaimResult& result) 
 
 void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
     if (!has_room_for_replay(loop().budget(), stored.response->body.size())) {
-        refuse({KeyOutcome::kConflict,
-                {Failure::kKeyInFlight,
-                 "The original request with this idempotency key completed, but the proxy does not have "
-                 "enough memory to replay its response right now. Retry with the same key."}});
+        refuse(no_memory_for_replay());
         return;
     }
 
@@ -384,7 +400,14 @@ void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
     const auto plain =
         route.idempotency->codec.decode(request_->context.key->digest, stored.status, stored.response);
     if (plain) {
-        replay_response({.status = stored.status, .response = *plain});
+        const idempotency::Replay replay{.status = stored.status, .response = *plain};
+        const auto first =
+            is_upload(*request_) ? idempotency::upload_digest_in(replay.response->headers) : std::nullopt;
+        if (first) {
+            compare_and_replay(replay, *first);
+        } else {
+            replay_response(replay);
+        }
         return;
     }
 
@@ -401,6 +424,26 @@ void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
             {Failure::kKeyDone,
              "The original request with this idempotency key completed, but its stored response cannot be "
              "read. Check the result of the operation; do not retry with a new key."}});
+}
+
+void IdempotentRequest::compare_and_replay(const idempotency::Replay& replay,
+                                           const idempotency::UploadDigest& first) {
+    const std::size_t bytes = replay.response->headers.size() + replay.response->body.size();
+    if (!request_->reserve_bytes(bytes)) {
+        refuse(no_memory_for_replay());
+        return;
+    }
+
+    comparison_ = std::make_unique<UploadComparison>(*request_,
+                                                     sent_content_type(request_->head()).value_or(""), first);
+    comparison_->start([this, replay, bytes](bool equal) {
+        request_->release_bytes(bytes);
+        if (equal) {
+            replay_response(replay);
+        } else {
+            act_on(idempotency::Mismatch{});
+        }
+    });
 }
 
 void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
@@ -473,8 +516,10 @@ void IdempotentRequest::refuse(const RefuseKey& refusal) {
     request_->context.key_outcome = refusal.outcome;
     if (refusal.outcome == KeyOutcome::kOtherCredentials) {
         const RouteEntry& route = *request_->route;
-        route.idempotency->other_credentials.record(
-            route.settings->name, filters::compared_field_names(request_->context), loop().wall());
+        const filters::Context& context = request_->context;
+        std::string names = filters::compared_field_names(context);
+        if (context.key->original == context.key->digest) names += filters::sender_field_names(context);
+        route.idempotency->other_credentials.record(route.settings->name, names, loop().wall());
     }
     fail_sink(refusal.failed);
 }

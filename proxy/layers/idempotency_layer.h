@@ -14,12 +14,12 @@
 //   * A response that releases the key, such as one that means "not executed", is reported as soon as its
 //     headers arrive, so that a slow body cannot keep the key claimed.
 //   * If the owner's client disconnects, the request continues and is reported. The exception is an event,
-//     NDJSON or gRPC stream, which is closed once it is too large to store.
+//     NDJSON or gRPC stream, which is closed once it is too large to store. Its outcome is then unknown.
 //   * If the owner times out after it was sent, its client gets the error, and the request is "late". The
 //     attempt continues until Request::attempt_end, and its response is stored for the client's retry.
 //   * A body above max_request is an "upload": the key is claimed with the start of the body, and the rest is
 //     streamed. If the upload is interrupted, the key's outcome is unknown. An early success is sent at once,
-//     and recorded when the upload ends.
+//     and recorded when the upload ends. A retry is read to its end before it is replayed (upload_check.h).
 //
 // With content-based deduplication (mode = "content"), the key is derived from the request itself. Such a
 // request is executed when in doubt: if the store fails, or if the stored response may belong to another

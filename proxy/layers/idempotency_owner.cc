@@ -142,10 +142,12 @@ void IdempotentRequest::on_failed(const Failed& failed) {
 // ---- the report -------------------------------------------------------------------------------------------
 
 std::shared_ptr<const idempotency::StoredResponse> IdempotentRequest::response_to_store() const {
-    if (!response_.changes_cookie) return buffer_.record();
-    auto addressed = std::make_shared<idempotency::StoredResponse>(*buffer_.record());
-    addressed->headers += filters::recipient_line(request_->context, buffer_.client_missed_head());
-    return addressed;
+    if (!response_.changes_cookie && !upload_) return buffer_.record();
+    auto stored = std::make_shared<idempotency::StoredResponse>(*buffer_.record());
+    if (response_.changes_cookie)
+        stored->headers += filters::recipient_line(request_->context, buffer_.client_missed_head());
+    if (upload_) idempotency::add_upload_digest(stored->headers, upload_->finish());
+    return stored;
 }
 
 void IdempotentRequest::take_grpc_code(std::optional<grpc::Code> code) {
@@ -158,9 +160,11 @@ idempotency::Report IdempotentRequest::report_of(const KeyDisposition& dispositi
     if (disposition.state == KeyDisposition::State::kFreed) return idempotency::Released{};
     if (disposition.state == KeyDisposition::State::kUnknown) return idempotency::Aborted{};
 
-    idempotency::Completion completion{.status = static_cast<std::uint16_t>(disposition.status),
-                                       .response = nullptr,
-                                       .rejected = disposition.rejected};
+    idempotency::Completion completion{
+        .status = static_cast<std::uint16_t>(disposition.status),
+        .response = nullptr,
+        .rejected = disposition.rejected,
+        .grpc_server_error = disposition.status < 500 && response_.grpc_status >= 500};
     if (disposition.replay == KeyDisposition::Replay::kStatus) {
         completion.response = status_only_response(disposition.status);
     } else if (disposition.replay == KeyDisposition::Replay::kResponse) {
@@ -237,6 +241,7 @@ bool IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout.has_value() ||
         request_->context.time_left != request_->route->settings->timeout_or_default())
         return false;
+    if (comparison_ && comparison_->running()) return true;
     if (request_->body.complete()) return buffer_.streaming();
     return request_->sent && rules_of(policy_).on_lost_owner == idempotency::OnLostOwner::kReject;
 }
@@ -247,6 +252,7 @@ void IdempotentRequest::expire() {
         inner_->expire();
         return;
     }
+    if (comparison_) comparison_->stop();
     advance(ClaimEvent::kClientLeft);
     fail_sink({.failure = Failure::kRouteTimeout, .may_have_executed = false});
 }
@@ -327,6 +333,7 @@ void IdempotentRequest::close_unused_stream() {
 void IdempotentRequest::stop_waiting() {
     cancel_response_timers();
     request_body_.stop();
+    if (comparison_) comparison_->stop();
 }
 
 void IdempotentRequest::cancel_response_timers() {

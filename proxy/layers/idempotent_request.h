@@ -16,6 +16,7 @@
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/layers/relay.h"
 #include "proxy/layers/response_buffer.h"
+#include "proxy/layers/upload_check.h"
 #include "proxy/layers/whole_body.h"
 
 namespace outrider::proxy {
@@ -67,6 +68,8 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // Sends the request upstream as the owner of its key.
     void forward(const idempotency::Forward& allowed);
     void decode_and_replay(const idempotency::Replay& stored);
+    // Replays the response once the rest of this request's upload has proved to equal the first one.
+    void compare_and_replay(const idempotency::Replay& replay, const idempotency::UploadDigest& first);
     void replay_response(const idempotency::Replay& replay);
     void forward_without_store();
     void refuse(const RefuseKey& refusal);
@@ -91,7 +94,8 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
         store().invalidate(request_->context.key->end_user, [](bool) {});
     }
     void execute_copy();
-    // Returns the record. If the response changes the sender's cookie, an added line says who may get it.
+    // Returns the record. An added line says who may get a response that changes the sender's cookie, and
+    // another has the digest of an upload.
     std::shared_ptr<const idempotency::StoredResponse> response_to_store() const;
 
     // These receive the owner's response.
@@ -156,6 +160,10 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     // Closes a stream that has no client, and is too large to store. This timer runs only for an owner.
     MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};
+
+    // An upload has the first while it owns its key, and the second while it is a retry.
+    std::unique_ptr<UploadRecorder> upload_;
+    std::unique_ptr<UploadComparison> comparison_;
 
     OwnerResponse response_;
     ResponseBuffer buffer_{*this, *request_, settings().max_response};

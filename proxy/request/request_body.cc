@@ -8,6 +8,7 @@
 namespace outrider::proxy {
 
 void RequestBody::write(std::span<const std::string_view> slices) {
+    if (state_.observer != nullptr) state_.observer->observe(slices);
     if (state_.reader != nullptr) {
         state_.reader->on_request_body(slices);
     } else if (!state_.discarding) {

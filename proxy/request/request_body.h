@@ -48,6 +48,21 @@ class RequestBody {
         ~Reader() = default;
     };
 
+    // Sees the client's body bytes as they arrive, before the reader does.
+    class Observer {
+      public:
+        virtual void observe(std::span<const std::string_view> slices) = 0;
+
+      protected:
+        ~Observer() = default;
+    };
+
+    // A body has at most one observer, so a later one replaces an earlier one.
+    void set_observer(Observer& observer) { state_.observer = &observer; }
+    void remove_observer(const Observer& observer) {
+        if (state_.observer == &observer) state_.observer = nullptr;
+    }
+
     // Attaches the client's stream, which must live until close().
     void open(http::ServerStream& client) {
         state_.client = &client;
@@ -223,6 +238,7 @@ class RequestBody {
     struct State {
         http::ServerStream* client = nullptr;
         Reader* reader = nullptr;
+        Observer* observer = nullptr;
         std::size_t retry_bytes_max = 0;
         bool complete = false;
         bool read_disabled = false;

@@ -1,7 +1,7 @@
 // Reads the input as the body of a request with an idempotency key. As JSON, each value that is found must
 // match what another parser reads. As multipart, the sections must keep every byte except the delimiters. The
-// observer's hash must not depend on how the body is split. The input is also read as a Forwarded header, and
-// as an X-Forwarded-Client-Cert header.
+// observer's hash and an upload's digest must not depend on how the body is split. The input is also read as
+// a Forwarded header, and as an X-Forwarded-Client-Cert header.
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -15,6 +15,7 @@
 #include "base/json/body_values.h"
 #include "filters/field_kinds.h"
 #include "filters/idempotency/rules/multipart.h"
+#include "filters/idempotency/rules/upload_digest.h"
 #include "proxy/telemetry/body_hash.h"
 
 namespace {
@@ -63,6 +64,17 @@ void check_multipart(std::string_view input) {
     }
 }
 
+void check_upload_digest(std::string_view input) {
+    const auto digest = [input](std::size_t slice) {
+        outrider::idempotency::UploadHasher hasher(input.substr(0, input.find('\n')));
+        for (std::size_t at = 0; at < input.size(); at += slice)
+            hasher.add(input.substr(at, slice));
+        return hasher.finish(/*ended=*/true);
+    };
+    require(digest(3) == digest(input.size()), "the slices do not change an upload's digest");
+    (void)outrider::idempotency::upload_digest_in(input);
+}
+
 void check_body_hash(std::string_view input) {
     const auto digest = [input](std::size_t cut) {
         outrider::proxy::BodyHash hash;
@@ -93,6 +105,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const std::string_view input(reinterpret_cast<const char*>(data), size);
     check_json(input);
     check_multipart(input);
+    check_upload_digest(input);
     check_body_hash(input);
     check_forwarded(input);
     check_client_cert(input);

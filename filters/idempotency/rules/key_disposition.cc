@@ -71,16 +71,14 @@ KeyDisposition after_end(const OwnerResponse& response, KeyPolicy policy) {
 // Handles a response whose client has left, and which cannot be stored. Returns what happens to the key if
 // Outrider should close the response, or nullopt if the response must stay open.
 //
-// Only a stream with a 2xx status is closed, because a stream may never end. The key of a closed stream
-// normally counts as done, because clients often disconnect from streams, and an unknown outcome would alert
-// the operator each time. Any other response stays open: it will end by itself, and its handler may not
-// commit before then. Webhook mode never closes a response here, because that mode does not store bodies
-// anyway.
+// Only a stream with a 2xx status is closed, because a stream may never end. Any other response stays open:
+// it will end by itself, and its handler may not commit before then. Webhook mode never closes a response
+// here, because that mode does not store bodies anyway.
 std::optional<KeyDisposition> when_unwanted(OwnerResponse response, KeyPolicy policy) {
     if (!response.is_stream || response.status / 100 != 2 || policy == KeyPolicy::kWebhook)
         return std::nullopt;
     // Closing the stream may roll back the service's transaction.
-    if (policy == KeyPolicy::kExactlyOnce) return kUnknown;
+    if (policy != KeyPolicy::kContent) return kUnknown;
     response.too_large = true;
     return after_end(response, policy);
 }

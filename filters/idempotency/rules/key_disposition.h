@@ -10,7 +10,7 @@
 //   got no complete response                           unknown
 //   got DEADLINE_EXCEEDED or CANCELLED                 unknown, because the handler may still run
 //   got any other complete response                    done
-//   began a stream with 2xx, which Outrider closed     done
+//   began a stream with 2xx, which Outrider closed     unknown, because that may have rolled it back
 //
 // With kExactlyOnce (exactly-once routes), the store also checks the mark that the service commits in its
 // transaction, and the mark overrides each of these results. With kDeduplicated, a 5xx leaves the outcome

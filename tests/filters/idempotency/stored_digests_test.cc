@@ -7,6 +7,7 @@
 #include "filters/idempotency/content_copies.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/idempotency/rules/label.h"
+#include "filters/idempotency/rules/upload_digest.h"
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::stored_digests_test {
@@ -45,6 +46,32 @@ Digest expected_key(const Scope& scope, std::string_view key_namespace, std::str
     for (const auto& [name, value] : scope)
         bytes += parts({name}) + (value ? present(*value) : "0");
     return sha256(bytes + parts({key_namespace, key}));
+}
+
+TEST(StoredDigests, AWholeUploadHasAFixedInput) {
+    idempotency::UploadHasher hasher("multipart/form-data; boundary=B");
+    hasher.add("--B\r\n\r\nfirst\r\n--B--");
+    const std::string content(sha256("\r\n\r\nfirst--").raw());
+    const std::string offsets(sha256(number(0) + number(9)).raw());
+    EXPECT_EQ(hasher.finish(/*ended=*/true).digest, sha256(content + offsets));
+}
+
+TEST(StoredDigests, TheRemainingHeadersHaveAFixedInput) {
+    test::OneRequest one;
+    one.route.idempotency = config::IdempotencySettings{};
+    one.ask(*make_idempotency(),
+            "POST / HTTP/1.1\r\nHost: h\r\nX-Uid: 7\r\nIdempotency-Key: 1\r\nAccept: a/b\r\nX-Api-Key: k");
+    const IdempotencyKey& key = *one.context.key;
+    EXPECT_EQ(key.headers, expected_key({}, key.digest.raw(), "accept: a/b\nx-uid: 7").hex().substr(0, 8));
+    EXPECT_EQ(key.sender, expected_key({}, key.digest.raw(), "x-uid: 7").hex().substr(0, 16));
+    EXPECT_EQ(idempotency::to_text({.id = "i",
+                                    .method = "POST",
+                                    .path = "/",
+                                    .service = "shop",
+                                    .headers = "aa",
+                                    .sender = "bb",
+                                    .review = idempotency::Review::kNeeded}),
+              "i HTTP;h=aa;s=bb;r=needed POST / shop");
 }
 
 TEST(StoredDigests, FingerprintsAndOperationsHaveFixedInputs) {

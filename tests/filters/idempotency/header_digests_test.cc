@@ -1,0 +1,88 @@
+// Tests which headers tell two callers apart, and which ones make a request a correction.
+#include "filters/idempotency/header_digests.h"
+
+#include "tests/filters/filter_fixture.h"
+
+namespace outrider::filters::header_digests_test {
+namespace {
+
+constexpr const char* kUuid = "3f2c1a9e-7b4d-4c6a-9e21-5d8f0b7a6c43";
+
+class HeaderDigests : public testing::Test {
+  protected:
+    struct Digests {
+        std::string headers;
+        std::string sender;
+    };
+
+    HeaderDigests() { one_.route.idempotency = config::IdempotencySettings{}; }
+
+    Digests of(const std::string& fields, const std::string& key = "order-1") {
+        one_.ask(*filter_,
+                 "POST /pay HTTP/1.1\r\nHost: h\r\n" + fields + "Idempotency-Key: " + key + "\r\n\r\n");
+        return {std::string(one_.context.key->headers), std::string(one_.context.key->sender)};
+    }
+
+    // Says which digests change with the value of the header `name`.
+    std::string compared(const std::string& name, const std::string& others = "") {
+        const Digests first = of(others + name + ": 1\r\n");
+        const Digests second = of(others + name + ": 2\r\n");
+        return std::string(first.headers != second.headers ? "headers" : "") +
+               (first.sender != second.sender ? " sender" : "");
+    }
+
+    const std::unique_ptr<const Filter> filter_ = make_idempotency();
+    test::OneRequest one_;
+};
+
+TEST_F(HeaderDigests, AnUnknownHeaderMayIdentifyTheCaller) {
+    for (const char* name : {"X-Uid", "X-Device", "X-Amzn-Oidc-Data", "If-Match", "Accept-Realm", "Origin"})
+        EXPECT_EQ(compared(name, "X-Api-Key: gateway\r\n"), "headers sender") << name;
+    EXPECT_NE(of("X-Uid: 1\r\n").sender, of("").sender);
+    EXPECT_EQ(of("A: 1\r\nB: 2\r\n").sender, of("b: 2\r\na: 1\r\n").sender);
+    of("A: 1\r\nAccept: a/b\r\nB: 2\r\n");
+    EXPECT_EQ(sender_field_names(one_.context), ", a, b");
+}
+
+TEST_F(HeaderDigests, AHeaderOfOneAttemptIsLeftOut) {
+    one_.listener.trust_forwarded = true;
+    for (const char* name : {"traceparent", "X-Request-Id", "X-Forwarded-For", "X-Forwarded-Port", "Via",
+                             "X-Real-IP", "X-Stainless-Timeout", "X-Stripe-Client-Telemetry", "X-My-Retry-No",
+                             "Outrider-Deadline-Ms", "grpc-timeout"})
+        EXPECT_EQ(compared(name), "") << name;
+    EXPECT_EQ(compared("X-Forwarded-Uid"), "headers sender");
+}
+
+TEST_F(HeaderDigests, AHeaderThatCanBeStaleCountsOnlyAfterARejection) {
+    for (const char* name : {"Date", "X-Timestamp", "X-Nonce", "Accept", "User-Agent", "DPoP"})
+        EXPECT_EQ(compared(name), "headers") << name;
+}
+
+TEST_F(HeaderDigests, ASignatureIdentifiesOnlyACallerWithoutOtherCredentials) {
+    EXPECT_EQ(compared("X-Signature"), "headers sender");
+    EXPECT_EQ(compared("X-Signature", "Authorization: Bearer a\r\n"), "headers");
+    EXPECT_EQ(compared("X-CSRF-Token", "Cookie: session=a\r\n"), "headers");
+}
+
+TEST_F(HeaderDigests, AnIgnoredHeaderIsLeftOut) {
+    one_.route.idempotency->ignore_headers = {"x-hop"};
+    EXPECT_EQ(compared("X-Hop"), "");
+}
+
+TEST_F(HeaderDigests, NoSenderIsNeededWithAUuidOrAScopeWithoutCredentials) {
+    EXPECT_EQ(of("X-Uid: 1\r\n", kUuid).sender, "");
+    EXPECT_EQ(of("X-Uid: 1\r\n", std::string("retry-") + kUuid + "-1").sender, "");
+    EXPECT_NE(of("If-Match: 1\r\n", kUuid).headers, of("If-Match: 2\r\n", kUuid).headers);
+
+    one_.route.idempotency->scope = {{config::Selector::Kind::kHeader, "X-User"}};
+    EXPECT_EQ(compared("X-Uid"), "headers");
+    EXPECT_EQ(compared("Authorization"), "headers");
+}
+
+TEST_F(HeaderDigests, AWebhookHasNone) {
+    one_.route.idempotency->mode = config::KeyMode::kWebhook;
+    EXPECT_EQ(of("X-Uid: 1\r\n").headers + of("X-Uid: 1\r\n").sender, "");
+}
+
+}  // namespace
+}  // namespace outrider::filters::header_digests_test
