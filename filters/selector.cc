@@ -90,28 +90,6 @@ Value field_value(const Context& context, std::string_view name, Lines lines) {
     }
 }
 
-// Returns true if `field` is of this kind and is compared, which means that a request and its retry must have
-// the same value for it. The header that carries the idempotency key is not compared. Neither are headers
-// that can change on a retry, because the retry would then be executed again.
-//
-// Untrusted headers are generally compared, for two reasons. The digests of stored keys already contain them.
-// Also, forging a credential only separates the forger's request from other requests.
-bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind) {
-    const std::string_view name = context.request->name(field);
-    if (field.dropped || field_kind(name) != kind) return false;
-    if (iequals(name, "Idempotency-Key") ||
-        (context.idempotency_settings() && context.idempotency_settings()->key_in_field(name)))
-        return false;
-    if (kind == FieldKind::kAccount && context.idempotency_settings()->ignores(name)) return false;
-    // The session header says how up to date a replica's data must be. A retry may carry a newer value.
-    if (iequals(name, http::kSessionField)) return false;
-    // A member of a leadership group drops untrusted forwarding headers when it forwards to the leader. The
-    // original request may reach the leader directly and keep those headers, while its retry goes through a
-    // member and loses them. A guarded route therefore does not compare those headers.
-    const bool guarded = !context.route->leader_guard.empty();
-    return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
-}
-
 // Returns every header that identifies the caller, as "name: value" lines. The lines are sorted by name, so
 // that a retry may reorder its headers.
 std::optional<std::string_view> credentials(const Context& context, bool with_accounts) {
@@ -210,6 +188,22 @@ std::string sorted_lines(std::vector<std::string> lines) {
     for (const std::string& line : lines)
         text.append(text.empty() ? "" : "\n").append(line);
     return text;
+}
+
+bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind) {
+    const std::string_view name = context.request->name(field);
+    if (field.dropped || field_kind(name) != kind) return false;
+    if (iequals(name, "Idempotency-Key") ||
+        (context.idempotency_settings() && context.idempotency_settings()->key_in_field(name)))
+        return false;
+    if (kind == FieldKind::kAccount && context.idempotency_settings()->ignores(name)) return false;
+    // The session header says how up to date a replica's data must be. A retry may carry a newer value.
+    if (iequals(name, http::kSessionField)) return false;
+    // A member of a leadership group drops untrusted forwarding headers when it forwards to the leader. The
+    // original request may reach the leader directly and keep those headers, while its retry goes through a
+    // member and loses them. A guarded route therefore does not compare those headers.
+    const bool guarded = !context.route->leader_guard.empty();
+    return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
 }
 
 bool is_compared_credential(const Context& context, const http::FieldRef& field) {

@@ -18,6 +18,7 @@
 #include <string_view>
 #include <vector>
 
+#include "filters/field_kinds.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -49,6 +50,14 @@ std::optional<std::string_view> forwarded_for(const Context& context);
 // Returns the cookies with these names in the form "a=1;b=2;", or "" if the request has none of them. A
 // cookie with an empty value is omitted: a logout leaves such a value, which identifies nobody.
 std::string named_cookies(const Context& context, std::span<const std::string> names);
+
+// Returns true if `field` is of this kind and is compared, which means that a request and its retry must have
+// the same value for it. The header that carries the idempotency key is not compared. Neither are headers
+// that can change on a retry, because the retry would then be executed again.
+//
+// Untrusted headers are generally compared, for two reasons. The digests of stored keys already contain them.
+// Also, forging a credential only separates the forger's request from other requests.
+bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind);
 
 // Returns whether the selector `credentials` includes this received header.
 bool is_compared_credential(const Context& context, const http::FieldRef& field);

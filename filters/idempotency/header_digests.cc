@@ -1,12 +1,15 @@
 #include "filters/idempotency/header_digests.h"
 
 #include <algorithm>
+#include <optional>
 #include <span>
 #include <vector>
 
 #include "base/bytes.h"
 #include "base/contains.h"
-#include "filters/idempotency/content.h"
+#include "base/function_ref.h"
+#include "config/text/credentials.h"
+#include "filters/field_kinds.h"
 #include "filters/selector.h"
 
 namespace outrider::filters {
@@ -22,56 +25,36 @@ struct HeaderNames {
     std::span<const std::string_view> parts;
 
     bool has(std::string_view name) const {
-        return contains(whole, name) ||
-               std::ranges::any_of(prefixes,
-                                   [&](std::string_view start) { return name.starts_with(start); }) ||
-               std::ranges::any_of(parts,
-                                   [&](std::string_view part) { return name.find(part) != name.npos; });
+        const auto begins = [name](std::string_view prefix) { return name.starts_with(prefix); };
+        const auto occurs = [name](std::string_view part) { return name.find(part) != name.npos; };
+        // A name such as X-Exam-Attempt-Id may identify a caller, although it has one of the parts.
+        return contains(whole, name) || std::ranges::any_of(prefixes, begins) ||
+               (!name.ends_with("id") && std::ranges::any_of(parts, occurs));
     }
 };
 
-// These count or time an attempt, or describe its way to the sidecar. field_kind() knows those for tracing.
-constexpr std::string_view kAttemptNames[] = {"cdn-loop",
-                                              "cf-ipcountry",
-                                              "cf-visitor",
-                                              "early-data",
-                                              "fly-region",
-                                              "forwarded",
-                                              "max-forwards",
-                                              "x-forwarded-by",
-                                              "x-forwarded-host",
-                                              "x-forwarded-port",
-                                              "x-forwarded-proto",
-                                              "x-forwarded-scheme",
-                                              "x-forwarded-ssl",
-                                              "x-forwarded-server",
-                                              "x-goog-api-client",
-                                              "x-original-forwarded-for",
-                                              "x-azure-clientip",
-                                              "x-azure-socketip",
-                                              "cloudfront-forwarded-proto"};
-constexpr std::string_view kAttemptPrefixes[] = {"cloudfront-viewer-", "x-amzn-tls-", "x-stainless-"};
+// clang-format off
+// These name, count or time an attempt, or describe its way to the sidecar. field_kind() knows more of them.
+constexpr std::string_view kAttemptNames[] = {
+    "akamai-origin-hop", "cdn-loop", "cf-ipcountry", "cf-visitor", "cloudfront-forwarded-proto", "early-data",
+    "fastly-ff", "fly-region", "max-forwards", "tracecontext", "x-appengine-request-log-id", "x-azure-clientip",
+    "x-azure-socketip", "x-cf-instanceid", "x-cf-instanceindex", "x-client-port", "x-fapi-interaction-id",
+    "x-forwarded-by", "x-forwarded-port", "x-forwarded-scheme", "x-forwarded-server", "x-forwarded-ssl",
+    "x-goog-api-client", "x-original-forwarded-for", "x-real-port", "x-request-uuid", "x-vercel-forwarded-for"};
+constexpr std::string_view kAttemptPrefixes[] = {
+    "cloudfront-viewer-", "l5d-ctx-", "sw8-", "x-amzn-tls-", "x-stainless-"};
 constexpr std::string_view kAttemptParts[] = {"attempt", "deadline", "retry", "telemetry", "timeout"};
-constexpr HeaderNames kAttemptHeaders{kAttemptNames, kAttemptPrefixes, kAttemptParts};
 
 // These may differ between attempts too, and identify no caller. But a service may reject a request for them.
-constexpr std::string_view kCorrectableNames[] = {"user-agent",
-                                                  "accept",
-                                                  "accept-encoding",
-                                                  "accept-language",
-                                                  "accept-charset",
-                                                  "cache-control",
-                                                  "pragma",
-                                                  "referer",
-                                                  "date",
-                                                  "x-date",
-                                                  "grpc-accept-encoding",
-                                                  "dpop",
-                                                  "x-amz-date",
-                                                  "x-goog-date",
-                                                  "x-ms-date"};
+constexpr std::string_view kCorrectableNames[] = {
+    "user-agent", "accept", "accept-encoding", "accept-language", "accept-charset", "cache-control", "date",
+    "dpop", "grpc-accept-encoding", "pragma", "referer", "x-amz-date", "x-date", "x-goog-date", "x-ms-date",
+    "x-request-time"};
 constexpr std::string_view kCorrectablePrefixes[] = {"sec-ch-", "sec-fetch-"};
-constexpr std::string_view kCorrectableParts[] = {"nonce", "timestamp"};
+constexpr std::string_view kCorrectableParts[] = {"timestamp"};
+// clang-format on
+
+constexpr HeaderNames kAttemptHeaders{kAttemptNames, kAttemptPrefixes, kAttemptParts};
 constexpr HeaderNames kCorrectableHeaders{kCorrectableNames, kCorrectablePrefixes, kCorrectableParts};
 
 bool is_scoped_by_credentials(const Context& context) {
@@ -79,29 +62,48 @@ bool is_scoped_by_credentials(const Context& context) {
                     &config::Selector::kind);
 }
 
+bool has_credential(const Context& context) {
+    return !context.caller.empty() ||
+           std::ranges::any_of(context.edits.received_fields(), [&](const http::FieldRef& field) {
+               return is_compared_credential(context, field);
+           });
+}
+
+// Returns false for the headers that concern one hop, trace a request, or are compared in another digest. The
+// route's rules for headers are not considered, so that a reload that changes them keeps all replays.
+bool is_remaining_field(const Context& context, const http::FieldRef& field, FieldKind kind) {
+    using enum http::FieldId;
+    if (field.id != kOther && field.id != kAccept && field.id != kDate) return false;
+    if (kind == FieldKind::kAddress || kind == FieldKind::kNote || kind == FieldKind::kTrace) return false;
+
+    const std::string_view name = context.request->name(field);
+    // Each replica of a caller has another certificate.
+    if (kind == FieldKind::kCredential &&
+        (is_scoped_by_credentials(context) || iequals(name, kClientCertHeader)))
+        return false;
+    return is_compared(context, field, kind) && !context.idempotency_settings()->ignores(name);
+}
+
 // Calls `visit` with a line "name: value" for each header that IdempotencyKey::headers covers. `of_sender`
 // says whether the header may identify the caller.
 void for_each_remaining_field(const Context& context,
                               FunctionRef<void(std::string line, bool of_sender)> visit) {
-    const auto has_credential = [&context] {
-        return !context.caller.empty() ||
-               std::ranges::any_of(context.edits.received_fields(), [&](const http::FieldRef& field) {
-                   return is_compared_credential(context, field);
-               });
-    };
-    for_each_content_field(context, [&](const ContentField& field) {
-        // The key's id has the credentials already.
-        const bool in_id = field.kind == FieldKind::kCredential && is_scoped_by_credentials(context);
-        if (in_id || field.kind == FieldKind::kAddress) return;
-        if (context.idempotency_settings()->key_in_field(field.name)) return;
+    std::optional<bool> is_anonymous;
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        const std::string_view name = context.request->name(field);
+        if (!is_remaining_field(context, field, field_kind(name))) continue;
 
-        std::string line = to_lower(field.name);
-        const bool is_signature = field.kind == FieldKind::kVaryingCredential;
-        const bool is_correctable = !is_signature && kCorrectableHeaders.has(line);
-        if (!is_signature && !is_correctable && kAttemptHeaders.has(line)) return;
-        line.append(": ").append(field.value);
-        visit(std::move(line), is_signature ? !has_credential() : !is_correctable);
-    });
+        std::string line = to_lower(name);
+        bool of_sender = false;
+        if (!kCorrectableHeaders.has(line)) {
+            if (kAttemptHeaders.has(line)) continue;
+            const bool is_signature = config::varies_per_request(line);
+            if (is_signature && !is_anonymous) is_anonymous = !has_credential(context);
+            of_sender = !is_signature || *is_anonymous;
+        }
+        line.append(": ").append(context.request->value(field));
+        visit(std::move(line), of_sender);
+    }
 }
 
 // The key's id is part of the input, so that equal headers under two keys have unrelated digests.

@@ -11,6 +11,7 @@
 #include "base/overloaded.h"
 #include "filters/idempotency/content_copies.h"
 #include "filters/idempotency/header_digests.h"
+#include "filters/idempotency/rules/holders.h"
 #include "filters/request_identity.h"
 #include "filters/selector.h"
 #include "proxy/layers/idempotent_request.h"
@@ -35,13 +36,15 @@ bool speaks_grpc(const Request& request) {
     return request.context.grpc || grpc::is_web_type(request.head().value_of(http::FieldId::kContentType));
 }
 
-idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
+idempotency::KeyLabel key_label_of(const Request& request, std::string_view exclusive_template) {
     const filters::Context& context = request.context;
     const std::string& service = context.node->service;
     // A key is "exclusive" if it is a random UUID. For such a key, the store compares the paths in the labels
     // to recognize a retry. Equivalent paths must look the same, so use the path as the route spells it
     // (/refund for /Refund). Different paths must look different, so add a digest if a long path is
     // truncated.
+    const bool exclusive = !exclusive_template.empty();
+    const std::string scope = exclusive ? idempotency::uuid_scope(exclusive_template) : "";
     const bool respelled = exclusive && !context.route_spelling.empty();
     return {.route = request.route->settings->name,
             .key = std::string(context.key->text),
@@ -52,7 +55,8 @@ idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
                  .path = respelled ? context.route_spelling : request.head().path(),
                  .service = service.empty() ? context.idempotency_settings()->key_namespace : service,
                  .headers = context.key->headers,
-                 .sender = context.key->sender},
+                 .sender = context.key->sender,
+                 .scope = scope},
                 exclusive ? idempotency::LongPath::kCutWithDigest : idempotency::LongPath::kCut)};
 }
 
@@ -222,10 +226,10 @@ void IdempotentRequest::claim() {
     const bool exclusive = chosen_by_client && idempotency::is_random_uuid(key.text);
     keyed_ = {.key = key.digest,
               .fingerprint = fingerprint,
-              .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
-              .label = key_label_of(*request_, exclusive)};
+              .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key)};
     if (exclusive)
         keyed_.exclusive_template = idempotency::operation_template(key.shared, identity.partition_key);
+    keyed_.label = key_label_of(*request_, keyed_.exclusive_template);
     advance(ClaimEvent::kAsk);
 }
 

@@ -41,6 +41,7 @@ std::string to_text(const RequestName& name, LongPath long_path) {
     text.append(name.grpc ? " gRPC" : " HTTP");
     if (!name.headers.empty()) text.append(";h=").append(name.headers);
     if (!name.sender.empty()) text.append(";s=").append(name.sender);
+    if (!name.scope.empty()) text.append(";u=").append(name.scope);
     text.append(review_attribute(name.review)).append(" ").append(name.method).append(" ");
     text.append(name.path.substr(0, RequestName::kPathMax));
     if (long_path == LongPath::kCutWithDigest && name.path.size() >= RequestName::kPathMax) {
@@ -60,6 +61,7 @@ RequestName parse_request_name(std::string_view text) {
         name.grpc |= piece == "gRPC";
         if (piece.starts_with("h=")) name.headers = piece.substr(2);
         if (piece.starts_with("s=")) name.sender = piece.substr(2);
+        if (piece.starts_with("u=")) name.scope = piece.substr(2);
     }
     name.method = take_until(text, ' ');
     name.path = take_until(text, ' ').substr(0, RequestName::kPathMax);
@@ -71,6 +73,12 @@ std::string_view target_of(std::string_view text) {
     take_until(text, ' ');
     take_until(text, ' ');
     return text.substr(0, text.find(' ', text.find(' ') + 1));
+}
+
+std::string plain_target_of(std::string_view text) {
+    const RequestName name = parse_request_name(text);
+    return std::string(name.method) + ' ' +
+           to_lower(name.path.substr(0, name.path.find_last_not_of('/') + 1));
 }
 
 Review review_in(std::string_view text) {

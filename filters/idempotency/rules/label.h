@@ -23,7 +23,8 @@ enum class Review : std::uint8_t {
 // Names the request that has claimed a key. Its text is "ID HTTP METHOD PATH SERVICE", with "gRPC" as the
 // second word for gRPC and gRPC-Web. Only the service may contain spaces.
 //
-// The second word may continue with attributes, in this order: ";h=HEADERS", ";s=SENDER", and one of
+// The second word may continue with attributes, in this order: ";h=HEADERS", ";s=SENDER", ";u=SCOPE", and one
+// of
 // ";r=retry", ";r=needed" and ";r=done". They are part of the label because each store saves the label with
 // the claim, as opaque bytes. So they also hold for a response that comes from a mark or an operator, and are
 // never part of a replay.
@@ -41,6 +42,10 @@ struct RequestName {
     // identify the caller, although they are not among its credentials.
     std::string_view headers{};
     std::string_view sender{};
+
+    // An exclusive key has uuid_scope() here (holders.h), so that an index can tell apart the keys that only
+    // share a UUID.
+    std::string_view scope{};
 
     Review review = Review::kNone;
     friend bool operator==(const RequestName&, const RequestName&) = default;
@@ -61,6 +66,10 @@ RequestName parse_request_name(std::string_view text);
 
 // Returns the part "METHOD PATH" of `text`, with a path's digest.
 std::string_view target_of(std::string_view text);
+
+// Returns "METHOD PATH" with the first kPathMax bytes of the path, in lower case and without a trailing
+// slash. So the result is the same whether a label has the client's spelling of the path or the route's.
+std::string plain_target_of(std::string_view text);
 
 // Returns RequestName::review, and is faster than parse_request_name().
 Review review_in(std::string_view text);

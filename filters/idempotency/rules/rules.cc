@@ -29,6 +29,13 @@ bool is_correction(const KeyState& key, const KeyedRequest& request) {
                           parse_request_name(request.label.request).headers);
 }
 
+// A label without a digest of its headers may have the client's spelling of the path, and no digest of a long
+// path. If in doubt, the paths count as equal.
+bool has_same_target(std::string_view stored, std::string_view sent) {
+    if (parse_request_name(stored).headers.empty()) return plain_target_of(stored) == plain_target_of(sent);
+    return target_of(stored) == target_of(sent);
+}
+
 void set_review(KeyState& key, Review review) {
     key.label = PackedLabel(key.label.route(), key.label.key(), with_review(key.label.request(), review));
 }
@@ -189,7 +196,7 @@ bool holds_uuid(const KeyState& key) {
 
 bool holds_uuid_of(const KeyState& holder, const KeyedRequest& request, Instant now) {
     return !request.exclusive_template.empty() && holds_uuid(holder) && !holder.expired(now) &&
-           target_of(holder.label.request()) == target_of(request.label.request) &&
+           has_same_target(holder.label.request(), request.label.request) &&
            holder.operation == operation_from(request.exclusive_template, holder.fingerprint);
 }
 

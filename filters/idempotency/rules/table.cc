@@ -15,6 +15,14 @@ constexpr std::uint64_t kUnknownIndexBytes = 6 * sizeof(void*);
 // The state of a review (label.h) makes a label at most this much larger.
 constexpr std::uint64_t kReviewLabelBytes = 16;
 
+// Returns true if `claim` has replaced `live` as expired, although that key is live by the present clock. The
+// clock was then ahead, and the key must survive in case the claim was released.
+bool was_expired_early(const KeyState& live, const StoredKey& claim, const ClockAnchor& anchor) {
+    if (live.rejected || live.of_end_user || live.owner.generation == claim.generation) return false;
+    return std::chrono::microseconds(claim.claimed.unix_micros - anchor.wall.unix_micros) >=
+           live.expires - anchor.instant;
+}
+
 }  // namespace
 
 std::uint64_t IdempotencyTable::key_bytes() {
@@ -354,7 +362,12 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
     KeyState state = state_after_restart(record, anchor_, now);
     const ReleasedRecord* const released = std::get_if<ReleasedRecord>(&record);
     if (released != nullptr) last_generation_ = std::max(last_generation_, released->generation);
-    last_generation_ = std::max(last_generation_, state.owner.generation);
+    const StoredKey* const stored = stored_key_of(record);
+    if (stored != nullptr) last_generation_ = std::max(last_generation_, stored->generation);
+
+    if (entry != nullptr && std::holds_alternative<InFlightRecord>(record) &&
+        was_expired_early(entry->second.state, *stored, anchor_))
+        return;
 
     if (state.phase == KeyPhase::kAbsent) {
         const bool releases_another_claim = released != nullptr && entry != nullptr &&

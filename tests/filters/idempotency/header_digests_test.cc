@@ -36,7 +36,8 @@ class HeaderDigests : public testing::Test {
 };
 
 TEST_F(HeaderDigests, AnUnknownHeaderMayIdentifyTheCaller) {
-    for (const char* name : {"X-Uid", "X-Device", "X-Amzn-Oidc-Data", "If-Match", "Accept-Realm", "Origin"})
+    for (const char* name :
+         {"X-Uid", "X-Device", "X-Amzn-Oidc-Data", "If-Match", "Accept-Realm", "Origin", "X-Exam-Attempt-Id"})
         EXPECT_EQ(compared(name, "X-Api-Key: gateway\r\n"), "headers sender") << name;
     EXPECT_NE(of("X-Uid: 1\r\n").sender, of("").sender);
     EXPECT_EQ(of("A: 1\r\nB: 2\r\n").sender, of("b: 2\r\na: 1\r\n").sender);
@@ -54,14 +55,23 @@ TEST_F(HeaderDigests, AHeaderOfOneAttemptIsLeftOut) {
 }
 
 TEST_F(HeaderDigests, AHeaderThatCanBeStaleCountsOnlyAfterARejection) {
-    for (const char* name : {"Date", "X-Timestamp", "X-Nonce", "Accept", "User-Agent", "DPoP"})
+    for (const char* name : {"Date", "X-Timestamp", "Accept", "User-Agent", "DPoP"})
         EXPECT_EQ(compared(name), "headers") << name;
 }
 
 TEST_F(HeaderDigests, ASignatureIdentifiesOnlyACallerWithoutOtherCredentials) {
     EXPECT_EQ(compared("X-Signature"), "headers sender");
+    EXPECT_EQ(compared("X-Nonce"), "headers sender");
+    EXPECT_EQ(compared("X-Nonce", "Authorization: Bearer a\r\n"), "headers");
     EXPECT_EQ(compared("X-Signature", "Authorization: Bearer a\r\n"), "headers");
     EXPECT_EQ(compared("X-CSRF-Token", "Cookie: session=a\r\n"), "headers");
+}
+
+TEST_F(HeaderDigests, TheRulesForHeadersChangeNoDigest) {
+    const Digests before = of("X-Debug: 1\r\nX-Forwarded-Uid: 1\r\n");
+    one_.route.request_headers.remove = {"X-Debug"};
+    one_.listener.trust_forwarded = true;
+    EXPECT_EQ(of("X-Debug: 1\r\nX-Forwarded-Uid: 1\r\n").sender, before.sender);
 }
 
 TEST_F(HeaderDigests, AnIgnoredHeaderIsLeftOut) {

@@ -70,8 +70,9 @@ TEST(StoredDigests, TheRemainingHeadersHaveAFixedInput) {
                                     .service = "shop",
                                     .headers = "aa",
                                     .sender = "bb",
+                                    .scope = "cc",
                                     .review = idempotency::Review::kNeeded}),
-              "i HTTP;h=aa;s=bb;r=needed POST / shop");
+              "i HTTP;h=aa;s=bb;u=cc;r=needed POST / shop");
 }
 
 TEST(StoredDigests, FingerprintsAndOperationsHaveFixedInputs) {

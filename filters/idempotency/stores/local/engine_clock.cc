@@ -44,6 +44,8 @@ bool LocalEngine::restore_from_log(const ClockAnchor& now) {
         // The times of a key that was claimed since the start are ahead too. The table has that key with its
         // true age, or has rightly expired it.
         const bool is_new = rounds_->clock_doubt().is_new(*record);
+        // A mere claim may have been released, and must not hide the key that it has replaced.
+        if (is_new && std::holds_alternative<InFlightRecord>(*record)) return {};
         found.recover(is_new ? ForgottenRecord{key_of(*record)} : *record, position, now.instant);
         return {};
     });

@@ -766,6 +766,19 @@ TEST_F(ClockAhead, KeysReturnAfterARestartWithTheRightTime) {
     EXPECT_EQ(replayed(0, 500) + replayed(1000, 1100), 600U);
 }
 
+TEST_F(ClockAhead, ARetryThatWasNotSentMeanwhileErasesNoKey) {
+    for (const bool restarts : {false, true}) {
+        store_.time += 100h;
+        store_.wall_error = {};
+        boot(48h);
+        for (const std::uint64_t key : {0, 499})
+            store_.tell(key, result_in<Forward>(store_.ask(key))->owner, Released{});
+        store_.wall_error = {};
+        if (restarts) restart();
+        EXPECT_EQ(replayed(0, 500), 500U) << restarts;
+    }
+}
+
 TEST_F(ClockAhead, PacksThatWereWrittenMeanwhileDoNotExpireTheOthers) {
     boot(48h);
     fill(1000, 1150, /*padding=*/50);

@@ -6,6 +6,7 @@
 #include <gtest/gtest.h>
 
 #include "base/bytes.h"
+#include "filters/idempotency/rules/holders.h"
 #include "tests/base/wal/virtual_disk.h"
 #include "tests/filters/idempotency/stores/local/engine_fixture.h"
 
@@ -27,12 +28,15 @@ struct Attempt {
     KeyedRequest request() const {
         const Digest shared = key_digest({}, tenant, key);
         const Digest fingerprint = request_fingerprint("POST", to_lower(path), std::nullopt, body);
+        const std::string exclusive_template = is_random_uuid(key) ? operation_template(shared, "") : "";
+        const std::string scope =
+            is_random_uuid(key) && !headers.empty() ? uuid_scope(exclusive_template) : "";
         const RequestName name{
-            .id = "id", .method = "POST", .path = path, .headers = headers, .sender = sender};
+            .id = "id", .method = "POST", .path = path, .headers = headers, .sender = sender, .scope = scope};
         return {.key = key_digest({}, tenant + "/" + token, key),
                 .fingerprint = fingerprint,
                 .operation = operation_digest(shared, fingerprint, ""),
-                .exclusive_template = is_random_uuid(key) ? operation_template(shared, "") : "",
+                .exclusive_template = exclusive_template,
                 .label = {"payments", key, to_text(name)}};
     }
 };
@@ -135,6 +139,13 @@ TEST_P(StoredKeys, AUuidIsExecutedOnceWhateverItsCredentialsAndBody) {
     EXPECT_TRUE(execute({.key = "order-1", .token = "new", .body = "second"}));
     store_.pass_time(1h);
     EXPECT_TRUE(execute({.token = "newer", .body = "third"}));
+}
+
+TEST_P(StoredKeys, AUuidWhoseLabelHasNoAttributesBlocksEachSpellingOfItsPath) {
+    ASSERT_TRUE(execute({.path = "/Pay/", .headers = ""}));
+    put_away();
+    EXPECT_TRUE(gets<OtherCredentials>({.token = "new", .body = "second"}));
+    EXPECT_TRUE(execute({.token = "new", .body = "second", .tenant = "other"}));
 }
 
 TEST_P(StoredKeys, ARedirectOrARejectionDoesNotHoldItsUuid) {
