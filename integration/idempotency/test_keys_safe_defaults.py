@@ -97,6 +97,15 @@ def test_a_rejected_request_is_executed_once_its_header_is_corrected(subject, ne
 
 
 def test_a_uuid_is_executed_once_although_the_token_and_the_body_change(subject):
+    with endpoints(SUCCEEDS) as (app,):
+        sidecar, key = subject.serve(app.port), random_uuid()
+        assert post_as(sidecar, key, "old", body=b"1").status == 201
+        problem_of(post_as(sidecar, key, "new", body=b"2", target="/pay?again"), 409, "other-credentials")
+        assert heads(app) == 1
+        assert post_as(sidecar, key, "new", target="/refund").status == 201
+
+
+def test_a_changed_retry_with_a_uuid_waits_for_the_first_request(subject):
     with endpoints(gate := Gate(SUCCEEDS)) as (app,):
         sidecar, key = subject.serve(app.port), random_uuid()
         with posted(sidecar, key, body=b"1") as first:
@@ -106,9 +115,7 @@ def test_a_uuid_is_executed_once_although_the_token_and_the_body_change(subject)
                 gate.open()
                 assert first.response().status == 201
                 problem_of(second.response(), 409, "other-credentials")
-        problem_of(post_as(sidecar, key, "newer", body=b"3", target="/pay?again"), 409, "other-credentials")
         assert heads(app) == 1
-        assert post_as(sidecar, key, "newer", target="/refund").status == 201
 
 
 def test_a_redirect_to_a_login_page_does_not_block_its_uuid(subject):

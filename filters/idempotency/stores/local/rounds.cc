@@ -126,7 +126,7 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
             {.key = claim_request.request.key, .owner = forward->owner, .reply = replies_.size()});
         write(*effects.persist, forward->owner.generation);
         record_infos_.back().is_claim = true;
-    } else if (effects.persist) {
+    } else if (effects.persist.has_value()) {
         write(*effects.persist, table_.find(effects.awaited)->owner.generation);
     }
     if (const auto* wait = std::get_if<Wait>(&effects.result)) {
