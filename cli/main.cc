@@ -270,8 +270,8 @@ void CommandLine::add_run() {
         ->needs(to);
     auto* keys =
         run->add_option("--keys", shorthand_.keys,
-                        "Store the idempotency keys of POST and PATCH requests in this directory, or at this "
-                        "postgres://, redis:// or rediss:// URL")
+                        "Store idempotency keys in this directory, or at this postgres://, redis:// or "
+                        "rediss:// URL")
             ->needs(to)
             ->check(check_not_empty);
     run->add_option("--key-header", shorthand_.key_header,
@@ -282,6 +282,10 @@ void CommandLine::add_run() {
                     "How long idempotency keys are kept, such as 7d (default 24h)")
         ->needs(keys)
         ->check(check_not_empty);
+    run->add_flag("--accept-loss", shorthand_.accept_loss,
+                  "Use a Redis or PostgreSQL server whose settings can lose keys; a retry may then be "
+                  "executed again")
+        ->needs(keys);
     auto* exactly_once = add_exactly_once(*run, shorthand_.exactly_once);
     run->add_option("--service", shorthand_.service,
                     "The service's name, the same for all replicas; required if --keys is a URL")
@@ -361,6 +365,10 @@ void CommandLine::add_inject() {
         ->add_flag("--no-keys", inject_options_.no_keys,
                    "Disable idempotency keys; retries are executed again")
         ->excludes(keys_secret);
+    inject->add_flag(
+        "--accept-loss", inject_options_.accept_loss,
+        "Use a key store that can lose keys, or that the replicas do not share; a retry may then "
+        "be executed again");
     add_exactly_once(*inject, inject_options_.exactly_once)->excludes("--no-keys");
     inject
         ->add_option("--service", inject_options_.service,

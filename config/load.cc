@@ -8,6 +8,7 @@
 #include "config/load_admin.h"
 #include "config/load_control.h"
 #include "config/resources.h"
+#include "config/rules/catch_all.h"
 #include "config/rules/rules.h"
 #include "config/rules/validate.h"
 #include "config/schema.h"
@@ -66,6 +67,7 @@ ParsedFile parse_file(std::string_view text, const std::string& file_name, const
         root.finish();
         fit_stores(settings, memory_limit, diagnostics);
         validate(settings, diagnostics);
+        inherit_idempotency(settings, diagnostics);
         if (!diagnostics.has_errors()) file.loaded.settings = std::move(settings);
     }
 

@@ -63,8 +63,7 @@ struct RouteText {
 // Writes one [[route]] with its secrets hidden. It leaves out the keys in which the route equals `defaults`.
 // Each of `extra_lines` goes above its key, or takes the key's place if the key is left out.
 // An extra line is ignored if its key does not apply to this route, or lies in an inline table.
-RouteText write_route(const RouteSettings& route, const RouteSettings& defaults,
-                      const LinesByKey& extra_lines);
+RouteText write_route(RouteSettings route, const RouteSettings& defaults, const LinesByKey& extra_lines);
 
 // Returns the changed keys and tables that a reload cannot apply, such as "runtime.workers" or "admin". The
 // list is sorted, and is empty if a reload is enough.

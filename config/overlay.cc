@@ -6,6 +6,7 @@
 
 #include "base/contains.h"
 #include "config/resources.h"
+#include "config/rules/catch_all.h"
 #include "config/rules/shadowed_routes.h"
 #include "config/rules/validate.h"
 #include "config/schema.h"
@@ -200,6 +201,7 @@ void check_safety_checks(const Routing& own, const Routing& version, const Propo
         in_use.node = own.settings.node;
         in_use.stores = own.settings.stores;
         default_namespaces(in_use);
+        inherit_idempotency(in_use, ignored);
         for (const Weakening& found : weakenings(in_use, version.settings)) {
             reported.push_back(explain(found, document, version.document));
             reporter.add(found, reported.back());
@@ -248,6 +250,7 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     Settings settings = read_sections(root, routing, host_name);
     fit_stores(settings, memory_limit, diagnostics);
     validate(settings, diagnostics);
+    inherit_idempotency(settings, diagnostics);
     const bool valid = !diagnostics.has_errors();
     if (valid) check_guards(*alone.settings, settings, diagnostics);
 

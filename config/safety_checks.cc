@@ -11,7 +11,6 @@
 #include "base/function_ref.h"
 #include "base/tls/caller.h"
 #include "config/rules/shadowed_routes.h"
-#include "config/text/credentials.h"
 #include "config/text/syntax.h"
 
 namespace outrider::config {
@@ -135,17 +134,20 @@ MatchSettings in_lower_case(MatchSettings match) {
     return match;
 }
 
-// Returns true if `one` ignores an account header, such as X-Merchant-Id, and `other` does not. An account
-// header that is not ignored is hashed into each key's ID, so the two settings would compute different IDs.
-bool ignores_more_accounts(const IdempotencySettings& one, const IdempotencySettings& other) {
-    return std::ranges::any_of(one.ignore_headers, [&](const std::string& name) {
-        return names_account(name) && !other.ignores(name);
-    });
+// Returns true if `one` ignores a header that `other` compares. The compared headers are hashed into each
+// key's ID or into the digest that is stored with it, so the two settings would disagree about a retry.
+bool ignores_more(const IdempotencySettings& one, const IdempotencySettings& other) {
+    return std::ranges::any_of(one.ignore_headers,
+                               [&](const std::string& name) { return !other.ignores(name); });
 }
 
 // Returns why `new_route` could execute a request again that `old_route` has already executed, or "" if it
 // cannot. `method` is the request's method.
 std::string_view keys_lost(const Route& old_route, const Route* new_route, const std::string& method) {
+    // A catch-all route stands in for the routes that nobody has written yet, so it is normal for a new route
+    // to take some of its requests. If that needed `--allow keys`, the option would become a habit.
+    const bool replaces = new_route != nullptr && shadows(new_route->match, old_route.match);
+    if (old_route.inherits_idempotency && !replaces) return {};
     if (new_route == nullptr)
         return "no longer matches some requests with idempotency keys, so their retries do not get the "
                "stored response";
@@ -162,18 +164,21 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     if (!std::is_permutation(before.cookies.begin(), before.cookies.end(), after.cookies.begin(),
                              after.cookies.end()))
         return "loses its stored idempotency keys, because its cookies change";
-    if (ignores_more_accounts(before, after) || ignores_more_accounts(after, before))
+    if (before.compares_credentials() && (ignores_more(before, after) || ignores_more(after, before)))
         return "loses its stored idempotency keys, because its ignore_headers change";
     if (!same_selectors(before.key, after.key))
         return "loses its stored idempotency keys, because its key changes";
     // A change of mode loses the stored keys, except for a change from "request" to "content".
     if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "loses its stored idempotency keys, because its mode changes";
-    // Compare only the methods that the `methods` setting lists. on_unknown = "exactly-once" also protects
-    // PUT and DELETE implicitly, but losing that protection is allowed. The reason is that an alert
-    // recommends changing "exactly-once" to "reject", so that change must pass this check.
-    if (contains(before.methods, method) && !contains(after.methods, method))
-        return "loses the stored idempotency keys of one of its methods";
+    // on_unknown = "exactly-once" also protects a PUT or DELETE that `methods` leaves out, but losing that
+    // protection is allowed. The reason is that an alert recommends changing "exactly-once" to "reject", so
+    // that change must pass this check.
+    if (before.methods_cover(method) && !after.covers(method)) {
+        return contains(before.methods, method)
+                   ? "loses the stored idempotency keys of one of its methods"
+                   : "loses the stored idempotency keys of PUT or DELETE, because methods leaves them out";
+    }
     if (after.key_ttl() < before.key_ttl())
         return "expires its idempotency keys sooner, because its TTL is shorter";
     if (after.on_unknown == OnUnknown::kReexecute && before.on_unknown != after.on_unknown)

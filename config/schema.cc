@@ -50,8 +50,8 @@ std::string json_strings(const std::vector<std::string>& texts) {
 class SchemaWriter final : public FieldPrinter {
   public:
     // Adds the keywords that describe the visited table.
-    JsonObject& finish(JsonObject& schema) const {
-        schema.add("type", R"("object")").add("additionalProperties", "false");
+    JsonObject& finish(JsonObject& schema, std::string_view type = R"("object")") const {
+        schema.add("type", type).add("additionalProperties", "false");
         if (!required_.empty()) schema.add("required", json_strings(required_));
         return schema.add("properties", properties_.text());
     }
@@ -121,6 +121,8 @@ class SchemaWriter final : public FieldPrinter {
         } else if (all.shape == Tables::Shape::kNamed) {
             schema.add("type", R"("object")").add("maxProperties", std::to_string(all.count.max));
             schema.add("additionalProperties", inner.finish(entry).text());
+        } else if (notes.off != nullptr) {
+            inner.finish(schema, R"(["object", "boolean"])").add("not", R"({"const": true})");
         } else {
             inner.finish(schema);
         }

@@ -241,7 +241,10 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
                 "--service: missing; other services may use the same Redis or PostgreSQL, so give all "
                 "replicas of this service one name, for example --service shop"};
         }
+        if (options.accept_loss && !store->shared)
+            return Error{"--accept-loss: applies only if --keys is the URL of a Redis or PostgreSQL server"};
         text += "\n[store.keys]\n" + store->lines;
+        if (options.accept_loss) text += "accept_loss = true\n";
     }
 
     if (options.exactly_once.any() && !is_for_postgres(expand_environment(options.keys, env).text))

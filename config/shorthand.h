@@ -37,6 +37,7 @@ struct Shorthand {
     ExactlyOnceOption exactly_once{};
     std::string key_header{};  // idempotency.header
     std::string key_ttl{};     // idempotency.ttl
+    bool accept_loss = false;  // the store's accept_loss
 };
 
 // Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are

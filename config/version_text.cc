@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
+#include "config/rules/catch_all.h"
 #include "config/sections.h"
 #include "config/text/credentials.h"
 #include "config/text/environment.h"
@@ -119,6 +120,7 @@ Settings routing_settings(Value document, std::string_view service) {
         if (route.idempotency && route.idempotency->key_namespace.empty())
             route.idempotency->key_namespace = service;
     }
+    inherit_idempotency(settings, ignored);
     return settings;
 }
 

@@ -59,6 +59,7 @@ class TomlWriter final : public FieldPrinter {
     }
 
     void on_tables(Key key, const Tables& all, const Notes& notes) override {
+        if (all.size == 0 && notes.off != nullptr && *notes.off) add_line(key, std::string(key) + " = false");
         if (!notes.shown || all.size == 0) return;
 
         const bool array = all.shape == Tables::Shape::kArray;
@@ -150,8 +151,12 @@ std::string to_toml(const Settings& settings, Secrets secrets) {
     return writer.text().substr(1);  // without the first empty line
 }
 
-RouteText write_route(const RouteSettings& route, const RouteSettings& defaults,
-                      const LinesByKey& extra_lines) {
+RouteText write_route(RouteSettings route, const RouteSettings& defaults, const LinesByKey& extra_lines) {
+    // The route may be a changed copy of a loaded one, so what its file left out must now be written.
+    route.inherits_idempotency = false;
+    if (route.idempotency && route.idempotency->methods != IdempotencySettings().methods)
+        route.idempotency->methods_given = true;
+
     const LinesByKey default_lines = lines_by_key(defaults);
     const auto filter = [&](const std::string& path, const std::string& line) {
         std::vector<std::string> lines;

@@ -137,6 +137,15 @@ std::int64_t replicas_of(const std::vector<Manifest>& all, const Json& object, S
     return replicas;
 }
 
+std::string several_pods(const Workload& workload) {
+    if (workload.kind() == "DaemonSet") return "a pod on each node";
+    if (workload.is_job()) return "";
+
+    const std::int64_t replicas = replicas_of(workload.input(), workload.object(), Scale::kDeclared);
+    if (replicas > 1) return std::to_string(replicas) + " replicas";
+    return replicas_of(workload.input(), workload.object(), Scale::kMaximum) > 1 ? "an autoscaler" : "";
+}
+
 void fit_autoscalers(const Workload& workload) {
     const Json& controller = controller_of(workload.input(), workload.object());
     bool found = false;

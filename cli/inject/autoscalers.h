@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <vector>
 
 #include "cli/inject/workload.h"
@@ -23,6 +24,9 @@ const Json& controller_of(const std::vector<Manifest>& all, const Json& object);
 
 // Returns how many pods run from the pod template of `object`. A DaemonSet counts as one pod.
 std::int64_t replicas_of(const std::vector<Manifest>& all, const Json& object, Scale scale);
+
+// Returns why the workload has several pods that serve requests, such as "3 replicas", or "".
+std::string several_pods(const Workload& workload);
 
 // Lets each autoscaler of the workload measure only the application's container. Warns instead if the pod
 // has no single container that stands for it, or if the autoscaler may be outside the input.

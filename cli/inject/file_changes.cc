@@ -246,9 +246,9 @@ SidecarFile with_changes(std::string_view file, std::string_view changes,
     const config::Value written = config::parse_document(file, none);
     config::Value merged = written;
     file_changes::merge(merged, config::parse_document(changes, none));
-    OptOuts opt_outs = inherit_protections(merged, written, application);
+    GuardOptOuts opt_outs = inherit_protections(merged, written, application);
     protect_exactly_once_paths(merged, opt_outs, exactly_once_paths, application);
-    return {.text = file_changes::document_text(merged), .opt_outs = std::move(opt_outs)};
+    return {.text = file_changes::document_text(merged), .guard_opt_outs = std::move(opt_outs)};
 }
 
 void point_at_changes(std::vector<config::Diagnostic>& diagnostics, std::string_view merged,

@@ -24,15 +24,12 @@ inline constexpr std::string_view kUnsetVariable = "{OUTRIDER_UNSET:-";
 // Returns the same TOML without its comments and its layout. The error is "NAME:LINE:COLUMN: reason".
 Result<std::string> canonical_changes(std::string_view text, const std::string& name);
 
-// Holds the indexes of the routes that had `idempotency = false` or `leader_guard = false`.
-struct OptOuts {
-    std::set<std::size_t> keys;
-    std::set<std::size_t> guard;
-};
+// Holds the indexes of the routes that had `leader_guard = false`, which only inject understands.
+using GuardOptOuts = std::set<std::size_t>;
 
 struct SidecarFile {
     std::string text;
-    OptOuts opt_outs{};
+    GuardOptOuts guard_opt_outs{};
 };
 
 // Both texts must be valid TOML. `application` is where the application listens. The exactly-once routes

@@ -45,6 +45,7 @@ struct InjectOptions {
     // Holds the text of --config-file, as canonical_changes() returns it.
     std::optional<std::string> changes{};
     config::ExactlyOnceOption exactly_once{};
+    bool accept_loss = false;
 };
 
 struct Injected {

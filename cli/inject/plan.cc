@@ -9,6 +9,7 @@
 
 #include "base/contains.h"
 #include "base/path_pattern.h"
+#include "cli/inject/autoscalers.h"
 #include "cli/inject/control.h"
 #include "cli/inject/file_changes.h"
 #include "cli/inject/ports.h"
@@ -190,6 +191,38 @@ void choose_exactly_once(const Workload& workload, const InjectOptions& options,
     plan.exactly_once = {};
 }
 
+// The workload's annotation takes precedence over --accept-loss, which applies to every workload in the
+// input.
+bool accepts_loss(const Workload& workload, const InjectOptions& options) {
+    const Json& annotation = at(workload.annotations(), kAcceptLossAnnotation);
+    if (annotation.is_null()) return options.accept_loss;
+    if (annotation != "true" && annotation != "false")
+        throw InjectRefusal{fmt::format(R"({} must be "true" or "false", in quotes)", kAcceptLossAnnotation)};
+    return annotation == "true";
+}
+
+// Refuses a store that each pod keeps for itself, if a retry can reach another pod. That cannot happen on a
+// listener that only the pod's own containers can use.
+void refuse_local_store(const Workload& workload, const InjectPlan& plan) {
+    const std::string pods = several_pods(workload);
+    if (pods.empty() || plan.accept_loss || !plan.settings) return;
+    const config::Settings& settings = *plan.settings;
+    for (const config::RouteSettings& route : settings.routes) {
+        if (!route.idempotency) continue;
+        const auto store =
+            std::ranges::find(settings.stores, route.idempotency->store, &config::StoreSettings::name);
+        const auto listener =
+            std::ranges::find(settings.listeners, route.listener, &config::ListenerSettings::name);
+        if (config::is_shared(store->kind) || !config::accepts_remote_clients(listener->listen.host))
+            continue;
+        throw InjectRefusal{fmt::format(
+            "the workload has {}, and each sidecar would have its own key store, named `{}`. A retry that "
+            "reaches another pod would be executed twice, which can duplicate a payment. Use a store of kind "
+            "redis or postgres. If each client always reaches the same pod, add --accept-loss",
+            pods, store->name)};
+    }
+}
+
 void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
     if (!plan.inbound || !plan.keys_secret.empty()) return;
     const std::string earlier = workload.annotation(kFileAnnotation);
@@ -242,6 +275,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
 
     choose_keys(workload, options, plan);
     choose_exactly_once(workload, options, plan);
+    plan.accept_loss = accepts_loss(workload, options);
     if (!options.config.empty()) {
         plan.custom_config = true;
         plan.config_map = options.config;
@@ -433,7 +467,7 @@ void refuse_tls(const Workload& workload, const InjectPlan& plan) {
 void write_and_load_file(const Workload& workload, InjectPlan& plan) {
     SidecarFile file = write_sidecar_file(workload, plan);
     plan.file = std::move(file.text);
-    plan.opt_outs = std::move(file.opt_outs);
+    plan.guard_opt_outs = std::move(file.guard_opt_outs);
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
     if (loaded) {
         plan.settings = std::move(*loaded);
@@ -474,6 +508,21 @@ void refuse_old_image(const Workload& workload, const InjectPlan& plan) {
         fmt::format("the sidecar's image {} does not understand on_unknown = \"exactly-once\", and "
                     "would fail to start; pass --image with an image of this release",
                     image)};
+}
+
+// Refuses to write `idempotency = false` for a sidecar that would reject it at startup. If the earlier
+// injection was given that line and dropped it, it was made by a release whose sidecar does not know the
+// line.
+void refuse_image_without_opt_out(const Workload& workload, const InjectPlan& plan) {
+    const auto opts_out = [](const std::string& file) {
+        return file.find("\nidempotency = false\n") != std::string::npos;
+    };
+    if (!plan.image.empty() || !opts_out(plan.file) || workload.earlier_sidecar().is_null()) return;
+    if (!opts_out(workload.annotation(kChangesAnnotation)) || opts_out(workload.annotation(kFileAnnotation)))
+        return;
+    throw InjectRefusal{
+        "the sidecar's image may be too old to understand idempotency = false, and would then fail to start; "
+        "pass --image with an image of this release"};
 }
 
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
@@ -597,7 +646,9 @@ InjectPlan plan_injection(const Workload& workload, const InjectOptions& options
     if (!plan.custom_config) {
         plan_with_written_file(workload, plan);
         refuse_old_image(workload, plan);
+        refuse_image_without_opt_out(workload, plan);
     }
+    refuse_local_store(workload, plan);
     return plan;
 }
 

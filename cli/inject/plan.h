@@ -26,6 +26,7 @@ inline constexpr const char* kKeysAnnotation = "outrider/keys-secret";
 inline constexpr const char* kExactlyOnceAnnotation = "outrider/exactly-once";
 // This is the name that 0.9 gave to the annotation above.
 inline constexpr const char* kDeprecatedExactlyOnceAnnotation = "outrider/fence";
+inline constexpr const char* kAcceptLossAnnotation = "outrider/accept-loss";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";
 inline constexpr const char* kStandbyAnnotation = "outrider/standby";
@@ -54,6 +55,8 @@ struct InjectPlan {
     std::string keys_key;
     // True if an option or the annotation has turned keys off.
     bool no_keys = false;
+    // True if the key store may lose keys, or may be local to each of several pods.
+    bool accept_loss = false;
     // Without a key store, there are no exactly-once routes.
     config::ExactlyOnceOption exactly_once;
 
@@ -68,7 +71,7 @@ struct InjectPlan {
     // Holds the TOML of --config-file, which is merged into a file that inject writes.
     std::string changes;
     InputFile changes_source;  // for messages
-    OptOuts opt_outs;
+    GuardOptOuts guard_opt_outs;
     // Names the ConfigMap that holds the user-supplied config file, if any.
     std::string config_map;
     // The text of sidecar.toml is empty if a user-supplied config file is not part of the input.

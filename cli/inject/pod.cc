@@ -180,6 +180,7 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
     if (plan.exactly_once.any())
         pod_template["metadata"]["annotations"][kExactlyOnceAnnotation] =
             plan.exactly_once.all ? "true" : fmt::to_string(fmt::join(plan.exactly_once.paths, " "));
+    if (plan.accept_loss) pod_template["metadata"]["annotations"][kAcceptLossAnnotation] = "true";
     if (!plan.lease_time.empty())
         pod_template["metadata"]["annotations"][kLeaseTimeAnnotation] = plan.lease_time;
     if (!plan.scrape_paths.empty())

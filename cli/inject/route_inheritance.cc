@@ -44,12 +44,18 @@ void set_string(Value& table, const std::string& key, const std::string& text) {
     set_default(table, key, {}) = value;
 }
 
+bool is_false(const Value& value) {
+    return value.kind == Value::Kind::kBoolean && !value.boolean;
+}
+
 // Returns whether the key was `false`.
 bool erase_if_false(Value& table, std::string_view key) {
-    const auto is_false = [key](const Member& one) {
-        return one.key == key && one.value.kind == Value::Kind::kBoolean && !one.value.boolean;
-    };
-    return std::erase_if(table.members, is_false) != 0;
+    const auto opts_out = [key](const Member& one) { return one.key == key && is_false(one.value); };
+    return std::erase_if(table.members, opts_out) != 0;
+}
+
+bool uses_keys(const Value& route) {
+    return has(route, kKeys) && !is_false(get(route, kKeys));
 }
 
 Words words_of(const Value& array) {
@@ -97,10 +103,22 @@ bool takes_writes(const Value& route) {
     return !get(route, "safe").boolean && (methods.empty() || std::ranges::any_of(methods, is_write));
 }
 
+std::string mode_of(const Value& keys) {
+    return has(keys, "mode") ? get(keys, "mode").string : "request";
+}
+
+// Mirrors IdempotencySettings::methods_cover().
+Words keyed_methods(const Value& keys) {
+    if (has(keys, "methods")) return words_of(get(keys, "methods"));
+    const Words parts = words_of(get(keys, "key"));
+    const bool in_header = parts.empty() || (parts.size() == 1 && parts.front().starts_with("header:"));
+    if (in_header && mode_of(keys) != "webhook") return {"POST", "PATCH", "PUT", "DELETE"};
+    return {"POST", "PATCH"};
+}
+
 bool takes_keyed_methods(const Value& route, const Value& keys) {
     const Words methods = words_of(get(get(route, "match"), "methods"));
-    const Words keyed = has(keys, "methods") ? words_of(get(keys, "methods")) : Words{"POST", "PATCH"};
-    return methods.empty() || std::ranges::find_first_of(methods, keyed) != methods.end();
+    return methods.empty() || std::ranges::find_first_of(methods, keyed_methods(keys)) != methods.end();
 }
 
 // Returns the idempotency settings that `route` inherits from the route named "app". `written_app` is the
@@ -115,10 +133,6 @@ Value keys_to_inherit(const Value& route, const Value& app, const Value& written
     Value keys = get(written_app, kKeys);
     if (has(changed, "namespace")) set_default(keys, "namespace", get(changed, "namespace"));
     return keys;
-}
-
-std::string mode_of(const Value& keys) {
-    return has(keys, "mode") ? get(keys, "mode").string : "request";
 }
 
 // Fills in the route's `idempotency` table from `keys`. A table that names its own store counts as complete,
@@ -158,8 +172,8 @@ void name_namespace(Value& route) {
     set_default(set_default(route, kKeys, {}), "namespace", empty);
 }
 
-OptOuts inherit(Value& merged, const Value& written, const config::HostPort& application) {
-    OptOuts opt_outs;
+GuardOptOuts inherit(Value& merged, const Value& written, const config::HostPort& application) {
+    GuardOptOuts opt_outs;
     if (!has(merged, "route")) return opt_outs;
     const Value& written_app = table_named(get(written, "route"), "app");
     const Value app = table_named(get(merged, "route"), "app");
@@ -168,14 +182,13 @@ OptOuts inherit(Value& merged, const Value& written, const config::HostPort& app
     std::vector<Value*> keyed;
     for (std::size_t i = 0; i < routes.size(); ++i) {
         Value& route = routes[i];
-        if (erase_if_false(route, kKeys)) opt_outs.keys.insert(i);
-        if (erase_if_false(route, kGuard)) opt_outs.guard.insert(i);
+        if (erase_if_false(route, kGuard)) opt_outs.insert(i);
         if (!leads_to_application(merged, route, application)) continue;
 
-        if (!opt_outs.keys.contains(i)) inherit_keys(route, keys_to_inherit(route, app, written_app), app);
-        if (!opt_outs.guard.contains(i) && has(written_app, kGuard) && takes_writes(route))
+        if (!is_false(get(route, kKeys))) inherit_keys(route, keys_to_inherit(route, app, written_app), app);
+        if (!opt_outs.contains(i) && has(written_app, kGuard) && takes_writes(route))
             set_default(route, kGuard, get(written_app, kGuard));
-        if (has(route, kKeys)) keyed.push_back(&route);
+        if (uses_keys(route)) keyed.push_back(&route);
     }
     if (keyed.size() > 1) {
         for (Value* route : keyed)
@@ -236,22 +249,21 @@ Value exactly_once_copy(Value route, const std::string& path, std::size_t number
     return route;
 }
 
-void exactly_once(Value& merged, OptOuts& opt_outs, const Words& patterns,
+void exactly_once(Value& merged, GuardOptOuts& opt_outs, const Words& patterns,
                   const config::HostPort& application) {
     if (!has(merged, "route")) return;
     std::vector<Value>& routes = set_default(merged, "route", {}).elements;
     std::vector<Value> originals = std::exchange(routes, {});
-    const OptOuts original_opt_outs = std::exchange(opt_outs, {});
+    const GuardOptOuts original_opt_outs = std::exchange(opt_outs, {});
     std::size_t copies = 0;
     for (std::size_t i = 0; i < originals.size(); ++i) {
         const auto append = [&](Value route) {
-            if (original_opt_outs.keys.contains(i)) opt_outs.keys.insert(routes.size());
-            if (original_opt_outs.guard.contains(i)) opt_outs.guard.insert(routes.size());
+            if (original_opt_outs.contains(i)) opt_outs.insert(routes.size());
             routes.push_back(std::move(route));
         };
         Value& original = originals[i];
         const bool supports_exactly_once =
-            has(original, kKeys) && leads_to_application(merged, original, application);
+            uses_keys(original) && leads_to_application(merged, original, application);
         if (supports_exactly_once && has_only_exactly_once_paths(original, patterns)) {
             turn_exactly_once_on(original);
         } else if (supports_exactly_once) {
@@ -279,12 +291,12 @@ bool covers_paths(const config::Value& route, const config::Value& other) {
     return prefix == "/" || (path.empty() ? match(other, "path_prefix") : path).starts_with(prefix);
 }
 
-OptOuts inherit_protections(config::Value& merged, const config::Value& written,
-                            const config::HostPort& application) {
+GuardOptOuts inherit_protections(config::Value& merged, const config::Value& written,
+                                 const config::HostPort& application) {
     return route_inheritance::inherit(merged, written, application);
 }
 
-void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs,
+void protect_exactly_once_paths(config::Value& merged, GuardOptOuts& opt_outs,
                                 const std::vector<std::string>& paths, const config::HostPort& application) {
     route_inheritance::exactly_once(merged, opt_outs, paths, application);
 }

@@ -14,15 +14,15 @@ namespace outrider::cli {
 // Says whether `route` matches each path that `other` matches. Their other conditions do not count.
 bool covers_paths(const config::Value& route, const config::Value& other);
 
-// Completes the routes of `merged`, and removes each `false` with which a route opts out. `written` is
+// Completes the routes of `merged`, and removes each `leader_guard = false`. `written` is
 // inject's file without the changes.
-OptOuts inherit_protections(config::Value& merged, const config::Value& written,
-                            const config::HostPort& application);
+GuardOptOuts inherit_protections(config::Value& merged, const config::Value& written,
+                                 const config::HostPort& application);
 
 // Makes `paths` exactly-once on each route to the application that uses idempotency keys. If such a route
 // also matches other paths, an exactly-once copy is inserted before it, which shifts the indexes in
 // `opt_outs`. Throws InjectRefusal if the copy would rewrite requests differently.
-void protect_exactly_once_paths(config::Value& merged, OptOuts& opt_outs,
+void protect_exactly_once_paths(config::Value& merged, GuardOptOuts& opt_outs,
                                 const std::vector<std::string>& paths, const config::HostPort& application);
 
 }  // namespace outrider::cli

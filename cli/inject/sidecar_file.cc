@@ -137,9 +137,9 @@ std::string idempotency_table(const InjectPlan& plan) {
                                  : R"({ store = "keys" })";
 }
 
-std::string shared_store_table() {
-    return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\npassword_file = \"{}/url\"\n", kKeysVariable,
-                       kKeysDirectory);
+std::string shared_store_table(const InjectPlan& plan) {
+    return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\npassword_file = \"{}/url\"\n{}", kKeysVariable,
+                       kKeysDirectory, plan.accept_loss ? "accept_loss = true\n" : "");
 }
 
 // These routes have no leader_guard, and come before the route that has one.
@@ -199,7 +199,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
     if (speaks_h2c(workload, plan)) text += "protocol  = \"http2\"\n";
     if (plan.standby) text += "\n[cluster.health]\n" + health_check(workload, plan);
-    if (keys) text += shared_store_table();
+    if (keys) text += shared_store_table(plan);
     return text;
 }
 
@@ -281,7 +281,7 @@ std::string lines_for_options(const InjectPlan& plan) {
     if (plan.standby || joins_control_plane) text += "address = \"${POD_IP}\"\n";
     if (joins_control_plane) text += control_settings(plan);
     if (plan.standby) text += leadership_table(plan);
-    if (!plan.keys_secret.empty()) text += shared_store_table();
+    if (!plan.keys_secret.empty()) text += shared_store_table(plan);
     const std::string guard =
         plan.standby ? "leader_guard = " + config::string_literal(plan.lease) + "\n" : "";
     if (!plan.exactly_once.paths.empty())

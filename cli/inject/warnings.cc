@@ -17,18 +17,24 @@
 namespace outrider::cli {
 namespace {
 
-// Returns why the workload has several pods, or "".
-std::string several_pods(const Workload& workload) {
-    if (workload.kind() == "DaemonSet") return "a pod on each node";
-    if (workload.is_job()) return "";
+bool turns_keys_off(const config::Settings& settings) {
+    return std::ranges::any_of(settings.routes, &config::RouteSettings::idempotency_off);
+}
 
-    const std::int64_t replicas = replicas_of(workload.input(), workload.object(), Scale::kDeclared);
-    if (replicas > 1) return fmt::format("{} replicas", replicas);
-    return replicas_of(workload.input(), workload.object(), Scale::kMaximum) > 1 ? "an autoscaler" : "";
+// Points out the stores to which --accept-loss does not apply, because the user's own lines define them.
+void mention_own_stores(const Workload& workload, const InjectPlan& plan) {
+    if (!plan.accept_loss || !plan.settings) return;
+    for (const config::StoreSettings& store : plan.settings->stores) {
+        if (!config::is_shared(store.kind) || store.accept_loss) continue;
+        workload.warn(
+            fmt::format("--accept-loss does not change store `{}` of your config file; if its server "
+                        "may lose keys, set accept_loss = true there",
+                        store.name));
+    }
 }
 
 void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
-    if (plan.inbound && !plan.custom_config && !plan.no_keys && plan.opt_outs.keys.empty() &&
+    if (plan.inbound && !plan.custom_config && !plan.no_keys && !turns_keys_off(*plan.settings) &&
         plan.settings->stores.empty())
         workload.note("idempotency keys are off: a request that is sent twice is executed twice");
     const bool shares_keys = !plan.keys_secret.empty() && !plan.custom_config && plan.inbound;
@@ -48,16 +54,7 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
         workload.note(
             "with --exactly-once, the key store must be your service's PostgreSQL database, and each POST "
             "and PATCH on an exactly-once route needs an idempotency key and a call to outrider.mark()");
-    const std::string pods = several_pods(workload);
-    if (pods.empty() || !plan.settings) return;
-    for (const config::StoreSettings& store : plan.settings->stores) {
-        if (config::is_shared(store.kind)) continue;
-        workload.warn(
-            fmt::format("the workload has {}, and each sidecar has its own key store, named `{}`. A retry "
-                        "with the same Idempotency-Key that reaches another pod is executed twice, which can "
-                        "duplicate a payment. Use a store of kind redis or postgres",
-                        pods, store.name));
-    }
+    mention_own_stores(workload, plan);
 }
 
 // Warns if the new config would lose idempotency keys that the running pods have stored. This works only if
@@ -70,7 +67,7 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     if (!before) return;
     for (const config::Weakening& loss : config::weakenings(*before, *plan.settings)) {
         if (loss.safety_check != config::kKeys) continue;
-        if (loss.after && plan.opt_outs.keys.contains(*loss.after)) continue;
+        if (loss.after && plan.settings->routes[*loss.after].idempotency_off) continue;
         workload.warn(fmt::format("a retry across this change may be executed twice: route {} {}",
                                   before->routes[loss.before].name, loss.reason));
     }
@@ -82,10 +79,11 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
 void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& plan) {
     const std::vector<config::RouteSettings>& routes = plan.settings->routes;
     const auto app = std::ranges::find(routes, "app", &config::RouteSettings::name);
-    if (app == routes.end() || !app->idempotency) return;
+    if (app == routes.end() || !app->idempotency || app->inherits_idempotency) return;
     const auto& general = *app->idempotency;
     for (const config::RouteSettings& route : routes) {
-        if (!route.idempotency || route.listener != app->listener || route.idempotency->mode != general.mode)
+        if (!route.idempotency || route.inherits_idempotency || route.listener != app->listener ||
+            route.idempotency->mode != general.mode)
             continue;
         const auto lacks = [&](const char* what) {
             workload.warn(
@@ -107,7 +105,7 @@ void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& pla
 // if it only reads, or if it leads to another port of the pod.
 void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
     warn_about_uninherited_keys(workload, plan);
-    const bool wants_keys = !plan.keys_secret.empty() || !plan.opt_outs.keys.empty();
+    const bool wants_keys = !plan.keys_secret.empty() || turns_keys_off(*plan.settings);
     std::set<const config::RouteSettings*> reachable;
     for (const auto& [route, cluster] : config::reachable_clusters(*plan.settings)) {
         reachable.insert(route);
@@ -117,14 +115,17 @@ void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
             continue;
         const auto index = static_cast<std::size_t>(route - plan.settings->routes.data());
         const std::vector<std::string>& methods = route->match.methods;
-        const bool may_need_keys = methods.empty() || contains(methods, "POST") || contains(methods, "PATCH");
-        if (wants_keys && !route->idempotency && may_need_keys && !plan.opt_outs.keys.contains(index)) {
+        const auto is_covered = [](const std::string& one) {
+            return config::IdempotencySettings().covers(one);
+        };
+        const bool may_need_keys = methods.empty() || std::ranges::any_of(methods, is_covered);
+        if (wants_keys && !route->idempotency && may_need_keys && !route->idempotency_off) {
             workload.warn(fmt::format(
                 "route {} forwards to your service without idempotency keys, so its retries are executed "
                 "again; add idempotency = {{ store = \"keys\" }}, or idempotency = false",
                 route->name));
         }
-        if (plan.standby && route->leader_guard.empty() && !plan.opt_outs.guard.contains(index) &&
+        if (plan.standby && route->leader_guard.empty() && !plan.guard_opt_outs.contains(index) &&
             !plan.scrape_paths.contains(route->match.path)) {
             workload.warn(
                 fmt::format("route {} forwards to your service on any replica, not only the leader; add "

@@ -1,5 +1,5 @@
-// Warns about problems that an injection cannot fix: idempotency keys that are not shared between replicas,
-// and the requirements of a cold standby.
+// Warns about problems that an injection cannot fix: routes that lose or lack idempotency keys, and the
+// requirements of a cold standby.
 #pragma once
 
 #include "cli/inject/plan.h"

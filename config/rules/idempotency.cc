@@ -53,8 +53,7 @@ void check_scope(TableReader& table, const IdempotencySettings& settings) {
     }
     warn_about_duplicates(table, "scope", settings.scope);
 
-    const bool compares_credentials = contains(settings.scope, Selector{Selector::Kind::kCredentials});
-    if (table.has_valid("cookies") && !settings.content() && (settings.webhook() || !compares_credentials))
+    if (table.has_valid("cookies") && !settings.content() && !settings.compares_credentials())
         table.warning("cookies", "has no effect: this route's mode or scope does not compare credentials");
 }
 
@@ -133,7 +132,7 @@ void check_ignored_headers(TableReader& table, const IdempotencySettings& settin
                    iequals(name, "Content-Type")) {
             table.error("ignore_headers",
                         name + " affects the meaning of a request, so it cannot be ignored; remove it");
-        } else if (!settings.content() && (settings.webhook() || !names_account(name))) {
+        } else if (settings.webhook()) {
             table.error("ignore_headers", "this mode does not compare " + name + "; remove it");
         } else if (identifies_caller(name)) {
             table.warning("ignore_headers", "a duplicate with a different " + name +

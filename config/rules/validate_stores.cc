@@ -9,6 +9,7 @@
 #include "base/bytes.h"
 #include "base/contains.h"
 #include "base/units.h"
+#include "config/rules/catch_all.h"
 #include "config/rules/validate.h"
 #include "config/settings/late_response.h"
 
@@ -179,8 +180,6 @@ class RouteWarnings {
     }
 
     void check_retries(const IdempotencySettings& keys) {
-        const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
-                                              route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
         if (route_.batch && !route_.batches_keys()) {
             warning(
                 "batch",
@@ -200,15 +199,6 @@ class RouteWarnings {
                 "upstream_deduplicates",
                 "allows a request with an idempotency key to be sent several times, and this route's store "
                 "does not prevent that; remove it unless the upstream itself executes each key only once");
-        }
-
-        const bool idempotent =
-            std::any_of(keys.methods.begin(), keys.methods.end(),
-                        [](const std::string& method) { return method == "PUT" || method == "DELETE"; });
-        if (retries && idempotent && !route_.upstream_deduplicates) {
-            warning("retry",
-                    "may send a PUT or DELETE twice even if it has an idempotency key, because these methods "
-                    "are idempotent");
         }
     }
 
@@ -253,7 +243,7 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
                               "idempotency requires a timeout above 0s, because the timeout limits how long "
                               "a request may own its key");
         }
-        if (route.idempotency->content() && route.match.path.empty() && route.match.path_prefix.size() <= 1) {
+        if (route.idempotency->content() && is_catch_all(route)) {
             diagnostics.error(path + ".idempotency.mode",
                               "\"content\" is only safe where two identical requests are always one "
                               "operation; give the route a match.path, such as \"/orders/{id}/pay\"");

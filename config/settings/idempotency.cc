@@ -63,15 +63,19 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("require", s.require,
             {.doc = "With `true`, a request without an idempotency key gets 400. With `false`, it is "
                     "forwarded without protection. That keeps clients working that do not use keys, but also "
-                    "lets through those that forgot to send one."});
+                    "lets through those that forgot to send one. A PUT or DELETE needs a key only if "
+                    "`methods` lists it."});
     v.list(
         "methods", s.methods, parse_keyed_method, {1, 64},
-        {.values = "HTTP methods",
-         .doc = "The methods to protect. Other methods are forwarded without protection, even with a key, "
-                "except that an exactly-once route also [protects an unlisted PUT or "
-                "DELETE](marks.md#exactly-once-routes). PUT and DELETE are already idempotent, so list them "
-                "only if their responses matter. Listing a safe method, such as GET, only wastes space in "
-                "the store, and causes a warning."});
+        {.unset = "unset: POST and PATCH; with a key in one header, also PUT and DELETE",
+         .values = "HTTP methods",
+         .given = &s.methods_given,
+         .doc = "The methods to protect; other methods are forwarded without protection, even with a key. "
+                "The default leaves out [PUT and DELETE](config-idempotency.md#put-and-delete) for "
+                "webhooks, and for a key in the query, in the body or in several parts. Your list replaces "
+                "the default, except that an exactly-once route also [protects an unlisted PUT or "
+                "DELETE](marks.md#exactly-once-routes). Listing a safe method, such as GET, only wastes "
+                "space in the store, and causes a warning."});
     v.list("scope", s.scope, parse_scope_entry, {0, 8},
            {.values = "entries: `credentials`, `header:NAME`, `query:NAME`, `source`, `caller`",
             .doc = "The request values that **identify the caller**. A response is replayed only to a "
@@ -88,11 +92,13 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
         {.unset = "none",
          .values = "header names",
          .doc =
-             "Headers that [appear to identify an "
-             "account](config-idempotency.md#headers-that-identify-a-caller), but change between a request "
-             "and its retry. With `mode = \"content\"`, also any other headers that [may differ between "
-             "duplicates](../explanations/request-comparison.md), such as a client's attempt counter. Your "
-             "service still receives them. Credentials, `Host` and `Content-Type` cannot be ignored."});
+             "Headers that may change between a request and its retry, such as a client's attempt counter. "
+             "Outrider leaves them out when it [compares a retry's "
+             "headers](config-idempotency.md#other-headers), and in [content-based "
+             "deduplication](../explanations/request-comparison.md). Your service still receives them. "
+             "**Never list a header that distinguishes your callers,** because they could get each other's "
+             "responses. Credentials, the headers in `scope`, `Host`, `X-Forwarded-Host` and `Content-Type` "
+             "cannot be ignored. Not for `mode = \"webhook\"`."});
     v.field(
         "ttl", s.ttl, kKeyTtlRange,
         {.doc =
@@ -125,10 +131,12 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field(
         "max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
         {.doc =
-             "How much of a request body Outrider buffers and compares, so that it can return 422 when a key "
-             "is reused with a different body. For a larger body, it compares only this many bytes and the "
-             "declared length, streams the rest, and does not read a `json:` key. Each in-flight request "
-             "with a key can use this much memory. With `mode = \"webhook\"`, the default is 16MiB."});
+             "How much of a request body Outrider buffers before it forwards the request. A larger body is "
+             "[streamed](idempotency.md#large-uploads), and its retry is compared in full before the "
+             "response is replayed. If the route reads a `json:` key, a larger JSON body gets 413 and a "
+             "compressed one gets 415, unless it is a webhook. Each in-flight request with a key can use "
+             "this "
+             "much memory. With `mode = \"webhook\"`, the default is 16MiB."});
     v.field(
         "max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
         {.doc =
@@ -254,10 +262,12 @@ void describe(FieldVisitor& v, StoreSettings& s) {
                 "applies. With two replicas, use 1, so that new keys are still accepted after a failover."});
     v.field("accept_loss", s.accept_loss,
             {.shown = shared,
-             .doc = "Only for `redis` and `postgres`. Stops Outrider from reporting server settings that can "
-                    "lose keys: a Redis that may evict keys, has no append-only file, or has replicas "
-                    "without `wait_replicas`, and a PostgreSQL server with `fsync = off`. **If a key is "
-                    "lost, its request is executed again on a retry.**"});
+             .doc = "Only for `redis` and `postgres`. Accepts server settings that can lose keys. **If a key "
+                    "is lost, its request is executed again on a retry.** Without this setting, Outrider "
+                    "refuses to set up a new store on a Redis that is known to evict keys or to have no "
+                    "append-only file. It only raises an alert if that Redis already holds the store, if a "
+                    "Redis hides its settings or has replicas without `wait_replicas`, or if a PostgreSQL "
+                    "server has `fsync = off`. This setting also silences that alert."});
     v.field("path", s.path, parse_directory,
             {.unset = "required with `log`",
              .values = "a path that contains a `/`, such as `\"./keys\"`",

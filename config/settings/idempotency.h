@@ -43,7 +43,11 @@ struct IdempotencySettings {
 
     KeyMode mode = KeyMode::kRequest;
     bool require = false;
+
+    // `require` and "exactly-once" apply only to these methods. covers() knows all protected methods.
     std::vector<std::string> methods{"POST", "PATCH"};
+    bool methods_given = false;
+
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
     std::vector<std::string> cookies;
     std::vector<std::string> ignore_headers;
@@ -100,13 +104,24 @@ struct IdempotencySettings {
         });
     }
 
+    // Returns whether `methods`, or its default, protects this method. The default includes PUT and DELETE
+    // only for a key in a header. A key from elsewhere may merely identify the resource, and would then block
+    // its second update.
+    bool methods_cover(std::string_view method) const {
+        return contains(methods, method) ||
+               (!methods_given && is_put_or_delete(method) && key_is_standard_header());
+    }
+
     // Returns whether a request with this method may have an idempotency key. The handlers of an exactly-once
-    // route commit changes, so PUT and DELETE are covered there too. That applies only to the Idempotency-Key
-    // header: a key from elsewhere may merely identify the resource, and would then block its second update.
+    // route commit changes, so an Idempotency-Key protects PUT and DELETE there, whatever `methods` lists.
     bool covers(std::string_view method) const {
-        if (contains(methods, method)) return true;
-        return on_unknown == OnUnknown::kExactlyOnce && (method == "PUT" || method == "DELETE") &&
-               key_is_standard_header() && key_in_field("Idempotency-Key");
+        return methods_cover(method) || (on_unknown == OnUnknown::kExactlyOnce && is_put_or_delete(method) &&
+                                         key_is_standard_header() && key_in_field("Idempotency-Key"));
+    }
+
+    // Returns whether a request and its retry must have the same credentials.
+    bool compares_credentials() const {
+        return !webhook() && contains(scope, Selector{Selector::Kind::kCredentials});
     }
 
     // Returns whether `ignore_headers` lists the header `name`. Letter case is ignored.
@@ -116,6 +131,9 @@ struct IdempotencySettings {
     }
 
     friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
+
+  private:
+    static bool is_put_or_delete(std::string_view method) { return method == "PUT" || method == "DELETE"; }
 };
 
 void describe(FieldVisitor& v, IdempotencySettings& s);

@@ -243,8 +243,13 @@ void describe(FieldVisitor& v, RouteSettings& s) {
                      {.doc = "[Injects delays or errors](config-route.md#fault-injection-fault), so that you "
                              "can test clients."});
     v.optional_table("idempotency", s.idempotency,
-                     {.doc = "Executes a request with an [idempotency key](config-idempotency.md) at most "
-                             "once. Requires a cluster."});
+                     {.unset = "none, or inherited",
+                      .off = &s.idempotency_off,
+                      .shown = !s.inherits_idempotency,
+                      .doc = "Executes a request with an [idempotency key](config-idempotency.md) at most "
+                             "once. Requires a cluster. A route without a path condition [inherits this "
+                             "table](config-idempotency.md#catch-all-routes) from a route above it, unless "
+                             "you set `idempotency = false`."});
     v.optional_table("batch", s.batch,
                      {.doc = "Combines small concurrent POST requests into one [batched "
                              "call](config-batch.md). Requires a cluster."});

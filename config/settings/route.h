@@ -134,6 +134,11 @@ struct RouteSettings {
     std::optional<RateLimitSettings> rate_limit;
     std::optional<FaultSettings> fault;
     std::optional<IdempotencySettings> idempotency;
+    bool idempotency_off = false;  // idempotency = false
+
+    // True if `idempotency` is not in the file, but comes from another route (config/rules/catch_all.h).
+    bool inherits_idempotency = false;
+
     std::optional<BatchSettings> batch;
     std::vector<std::string> callers{};
     std::string leader_guard;

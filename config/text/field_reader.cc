@@ -109,7 +109,14 @@ bool FieldReader::on_list(Key key, const std::vector<std::string>&, Parse append
     return read(key, notes, [&] { return reader_.for_each_text(key, count, integers, append); });
 }
 
-void FieldReader::on_tables(Key key, const Tables& all, const Notes&) {
+void FieldReader::on_tables(Key key, const Tables& all, const Notes& notes) {
+    if (notes.off != nullptr && reader_.holds(key, Value::Kind::kBoolean)) {
+        bool on = true;
+        reader_.boolean(key, on);
+        *notes.off = !on;
+        if (*notes.off) return;
+    }
+
     if (all.shape == Tables::Shape::kNamed) {
         read_named(key, all);
     } else if (all.shape == Tables::Shape::kArray) {

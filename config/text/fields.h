@@ -75,6 +75,9 @@ struct Notes {
     // If not null, the file may give true or false instead of a list. The boolean is stored here.
     bool* or_boolean = nullptr;
 
+    // If not null, the file may give false instead of this table. The pointee says whether it does.
+    bool* off = nullptr;
+
     // /config writes this table as { key = value }, not under a header.
     bool inlined = false;
 
@@ -89,7 +92,8 @@ struct Notes {
     // the output must load again.
     bool shown = true;
 
-    // Only optional_field() sets this. It points to whether the key has a value, which a reader updates.
+    // If not null, it points to whether the file gives this key, which a reader updates. /config writes a
+    // comment with `unset` in place of a key that is not given.
     bool* given = nullptr;
 
     // Documents the key in Markdown, for the reference and for editors. Links are

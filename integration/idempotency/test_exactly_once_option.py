@@ -84,13 +84,12 @@ def test_another_write_with_a_key_runs_at_most_once_without_a_claim(postgres, me
         assert post(sidecar, None, method=method).status == 200
         first = post(sidecar, key, "/Pay/", method=method)
         assert_replay(post(sidecar, key, "/Pay/", method=method), first)
-        for _ in range(2):
-            assert not post(sidecar, key, "/profile", method=method).all("idempotent-replayed")
+        problem_of(post(sidecar, key, "/profile", method=method), 422, "reused")
 
         app.script = closes
         assert post(sidecar, cut, method=method).status == 502
         problem_of(post(sidecar, cut, method=method), 409, "unknown")
-        assert [head.all("outrider-claim") for head in app.heads] == [[]] * 5
+        assert [head.all("outrider-claim") for head in app.heads] == [[]] * 3
 
 
 @contextlib.contextmanager
@@ -111,8 +110,8 @@ def test_the_guides_route_gives_its_methods_a_claim(postgres, method):
         assert app.heads[0].one("outrider-claim")
 
 
-def test_a_key_that_names_the_resource_blocks_no_update(postgres):
-    with exactly_once_in_a_file(postgres, 'header = "X-Order"') as (sidecar, _):
+def test_a_key_that_names_the_resource_blocks_no_update_of_an_unlisted_method(postgres):
+    with exactly_once_in_a_file(postgres, 'header = "X-Order"\nmethods = ["POST"]') as (sidecar, _):
         for body in b"one", b"two":
             assert post(sidecar, method="PUT", body=body, fields=[("X-Order", "7")]).status == 200
 

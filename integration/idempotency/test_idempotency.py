@@ -164,7 +164,7 @@ def test_without_a_key_nothing_is_changed(subject):
             assert response.body == b"execution %d" % number
             assert not response.all("idempotent-replayed")
         for number in (6, 7):
-            assert post(sidecar, key, method="PUT").body == b"execution %d" % number
+            assert post(sidecar, key, method="LOCK").body == b"execution %d" % number
         assert subject.outcomes() == {}
         assert state_of(sidecar, key) == "absent"
 

@@ -383,7 +383,7 @@ def test_other_write_methods_count_only_with_a_key_and_the_snippet_blocks_them(m
 
 
 def test_admin_ui_names_a_method_whose_keys_the_route_ignores():
-    with observing(STORE, idempotency={"store": "keys"}) as sidecar:
+    with observing(STORE, idempotency={"store": "keys", "methods": ["POST"]}) as sidecar:
         twice(sidecar, "first", method="PUT")
         (row,) = duplicates(sidecar, 2)["paths"]
         assert "add PUT to its idempotency.methods" in row["advice"]

@@ -273,9 +273,13 @@ class Request final : public RefCounted, public Linked, public RequestState {
     bool is_read_only() const { return route->settings->safe || http::is_safe(head().method); }
 
     // Returns true if the request may be sent again although an attempt may have been executed. Upgrades are
-    // never retried, because we cannot know what the tunnel does.
+    // never retried, because we cannot know what the tunnel does. A PUT or DELETE with an idempotency key
+    // counts as a POST, because the key asks for at most one execution.
     bool retryable() const {
-        return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));
+        const http::Method method = head().method;
+        const bool has_key = context.key != nullptr || forwards_key;
+        return !head().upgrade &&
+               repeatable.value_or(has_key ? http::is_safe(method) : http::is_idempotent(method));
     }
 
     // Identifies the sender by listener, certificate and credentials. Only requests with equal results may

@@ -128,9 +128,10 @@ struct RouteEntry {
 
     filters::PathRoute path_route;
 
-    // True if the route rejects requests while its store of keys fails.
+    // True if the route rejects requests while its store of keys fails. A route that only inherits the store
+    // does not count, so that readiness and leadership depend on nothing but what the file asks for.
     bool needs_store() const {
-        return idempotency && !settings->idempotency->content() &&
+        return idempotency && !settings->inherits_idempotency && !settings->idempotency->content() &&
                settings->idempotency->on_store_error != config::OnStoreError::kForward;
     }
 };

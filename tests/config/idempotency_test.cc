@@ -84,6 +84,7 @@ policy_url = "https://api.example/keys#retry"
     expected.key = {{Selector::Kind::kHeader, "X-Key"}};
     expected.require = true;
     expected.methods = {"PUT", "DELETE"};
+    expected.methods_given = true;
     expected.scope = {{Selector::Kind::kCredentials},
                       {Selector::Kind::kHeader, "X-User"},
                       {Selector::Kind::kQuery, "tenant"},
@@ -166,6 +167,23 @@ TEST(ConfigIdempotency, TheSettingsOfAWebhookLoadAgainAsTheyArePrinted) {
     EXPECT_EQ(idempotency_of(to_toml(*result.settings)), idempotency_of(file));
 }
 
+TEST(ConfigIdempotency, PutAndDeleteAreCoveredByDefaultForAKeyInAHeader) {
+    const std::pair<const char*, bool> cases[] = {{"", true},
+                                                  {R"(header = "X-Key")", true},
+                                                  {R"(methods = ["POST", "PATCH"])", false},
+                                                  {R"(key = ["json:/id"])", false},
+                                                  {R"(key = ["query:id"])", false},
+                                                  {R"(key = ["header:A", "header:B"])", false},
+                                                  {R"(mode = "webhook", header = "A")", false}};
+    for (const auto& [keys, covered] : cases) {
+        const IdempotencySettings s = idempotency_of(keyed(keys));
+        EXPECT_EQ(s.covers("PUT"), covered) << keys;
+        EXPECT_EQ(s.covers("DELETE"), covered) << keys;
+        EXPECT_TRUE(s.covers("POST") && s.covers("PATCH") && !s.covers("GET")) << keys;
+        EXPECT_EQ(idempotency_of(to_toml(parse_text(keyed(keys)).settings.value())), s) << keys;
+    }
+}
+
 TEST(ConfigIdempotency, Cookies) {
     check(keyed, {{R"(cookies = ["session", "__Host-id"])", ""},
                   {R"(cookies = ["session=1"])", "cookies[1]: is not a cookie name"},
@@ -187,7 +205,11 @@ TEST(ConfigIdempotency, IgnoredHeadersCannotMergeUsers) {
          {R"(cookies = ["s"], ignore_headers = ["Content-Type"])", "so it cannot be ignored"},
          {R"(cookies = ["s"], ignore_headers = ["X-Signature"])",
           "a duplicate with a different X-Signature"}});
-    check(keyed, {{R"(ignore_headers = ["X-Try"])", "this mode does not compare X-Try"},
+    check(keyed, {{R"(ignore_headers = ["X-Try"])", ""},
+                  {R"(ignore_headers = ["X-Try"], mode = "webhook", header = "A")", "does not compare X-Try"},
+                  {R"(ignore_headers = ["X-Signature"])", "a duplicate with a different X-Signature"},
+                  {R"(ignore_headers = ["X-A"], scope = ["header:x-a"])", "X-A identifies the user"},
+                  {R"(ignore_headers = ["X-Forwarded-Host"])", "so it cannot be ignored"},
                   {R"(ignore_headers = ["X-Fapi-Customer-Ip-Address"])", ""},
                   {R"(ignore_headers = ["X-Customer-Token"])", "X-Customer-Token identifies the user"}});
 }
@@ -375,10 +397,11 @@ TEST(ConfigIdempotency, WarnsOfSettingsWithoutEffect) {
               {"scope = [\"query:u\", \"query:U\"]", ""},
           });
     check(route_with, {
-                          {"match = { methods = [\"GET\", \"PUT\"] }",
+                          {"match = { methods = [\"GET\", \"OPTIONS\"] }",
                            "warning: route[1].idempotency.methods: has no effect: match.methods excludes all "
                            "of these methods"},
                           {"match = { methods = [\"GET\", \"POST\"] }", ""},
+                          {"match = { methods = [\"GET\", \"PUT\"] }", ""},
                       });
 }
 
@@ -415,10 +438,7 @@ TEST(ConfigIdempotency, RetriesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
             "batch = { format = \"ndjson\", path = \"/all\" }",
             "warning: route[1].batch: does not apply to requests with an idempotency key"}});
     check(with_memory,
-          {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\"] }",
-            "warning: route[1].retry: may send a PUT or DELETE twice even if it has an idempotency key"},
-           {"retry = {}\nidempotency = { store = \"s\", methods = [\"DELETE\"] }",
-            "warning: route[1].retry: may send a PUT or DELETE twice"}});
+          {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\", \"DELETE\"] }", ""}});
 }
 
 TEST(ConfigIdempotency, ARouteNeedsAClusterButNoName) {

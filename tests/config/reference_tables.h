@@ -78,8 +78,9 @@ class ReferenceWriter final : public FieldPrinter {
 
     void on_tables(Key key, const Tables& all, const Notes& notes) override {
         const std::string counted = std::to_string(all.count.min) + " to " + std::to_string(all.count.max);
+        const std::string single = notes.off != nullptr ? "a table, or `false`" : "a table";
         add_row(key, all.shape == Tables::Shape::kFixed ? "`{}`" : "none",
-                all.shape == Tables::Shape::kArray ? "a list of " + counted + " tables" : "a table", notes);
+                all.shape == Tables::Shape::kArray ? "a list of " + counted + " tables" : single, notes);
         const std::string path = (path_.empty() ? "" : path_ + ".") + std::string(key);
         ReferenceWriter inner(out_, path);
         all.add(inner, "");

@@ -104,7 +104,7 @@ TEST(SafetyChecks, KeysKeepTheirNamesAndTheirLifetime) {
           "methods = ['POST']", "ttl = '23h'", "on_unknown = 'reexecute'"})
         EXPECT_EQ(lost(route(kPay), route(kPay + "idempotency." + change)), "keys") << change;
     for (const char* const change : {"ttl = '48h'", "header = 'idempotency-key'", "require = true",
-                                     "methods = ['PUT', 'PATCH', 'POST']", "max_response = '1MiB'"})
+                                     "methods = ['PUT', 'PATCH', 'POST', 'DELETE']", "max_response = '1MiB'"})
         EXPECT_EQ(lost(route(kPay), route(kPay + "idempotency." + change)), "") << change;
     for (const char* const keys : {"name = 'pay'\nidempotency.store = 'b'", "name = 'pay'"})
         EXPECT_EQ(lost(route(kPay), route(keys)), "keys") << keys;
@@ -114,12 +114,35 @@ TEST(SafetyChecks, KeysKeepTheirNamesAndTheirLifetime) {
     EXPECT_EQ(lost(route(), route(kPay)), "");
 }
 
-TEST(SafetyChecks, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
-    const std::string is_exactly_once = route(kPay + "idempotency.on_unknown = 'exactly-once'");
+const std::string kPosts = kPay + "idempotency.methods = ['POST', 'PATCH']\n";
+
+TEST(SafetyChecks, ARouteKeepsTheKeysOfItsPuts) {
     const std::string puts = route("match.methods = ['PUT']");
-    EXPECT_EQ(lost(is_exactly_once, puts + is_exactly_once), "keys");
-    EXPECT_EQ(lost(route(kPay), puts + route(kPay)), "");
-    EXPECT_EQ(lost(is_exactly_once, route(kPay)), "");
+    EXPECT_EQ(lost(route(kPay), puts + route(kPay)), "keys");
+    EXPECT_EQ(lost(route(kPay), route(kPosts)), "keys");
+    EXPECT_EQ(lost(route(kPosts), puts + route(kPosts)), "");
+    EXPECT_EQ(lost(route(kPosts), route(kPay)), "");
+    EXPECT_EQ(lost(route(kPay + "idempotency.methods = ['PUT']"), route(kPay)), "");
+}
+
+TEST(SafetyChecks, AnExactlyOnceRouteKeepsTheKeysOfItsPuts) {
+    const std::string exactly_once = "idempotency.on_unknown = 'exactly-once'";
+    const std::string is_exactly_once = route(kPosts + exactly_once);
+    EXPECT_EQ(lost(is_exactly_once, route("match.methods = ['PUT']") + is_exactly_once), "keys");
+    EXPECT_EQ(lost(route(kPay + exactly_once), is_exactly_once), "");
+    EXPECT_EQ(lost(route(kPay + exactly_once), route(kPay)), "");
+    EXPECT_EQ(lost(is_exactly_once, route(kPosts)), "");
+}
+
+TEST(SafetyChecks, IgnoredHeadersMatterWhereCredentialsAreCompared) {
+    const auto with = [](const std::string& list, const std::string& more = "") {
+        return route(kPay + more + "idempotency.ignore_headers = " + list);
+    };
+    EXPECT_EQ(lost(route(kPay), with("['X-Try']")), "keys");
+    EXPECT_EQ(lost(with("['X-Try', 'Date']"), with("['X-Try']")), "keys");
+    EXPECT_EQ(lost(with("['X-Try', 'Date']"), with("['date', 'x-try']")), "");
+    const std::string by_user = "idempotency.scope = ['header:X-User']\n";
+    EXPECT_EQ(lost(route(kPay + by_user), with("['X-Try']", by_user)), "");
 }
 
 TEST(SafetyChecks, ConfigVersionLeavesTheDefaultNamespaceToTheSidecars) {
@@ -145,10 +168,11 @@ TEST(SafetyChecks, OtherCookiesAreOtherCredentials) {
 
 TEST(SafetyChecks, ARouteWithKeysLosesNoRequestThatHasAKey) {
     const std::string old = route("match.path = '/pay/old'");
-    for (const std::string& after : {old + route("match.path = '/new'") + route(kPay) + route(),
-                                     route("match.methods = ['GET']") + route(kPay),
-                                     route(kPay + "match.methods = ['POST', 'PATCH']", "cluster = 'site'"),
-                                     route("name = 'pay'\nidempotency.store = 'a'")})
+    for (const std::string& after :
+         {old + route("match.path = '/new'") + route(kPay) + route(),
+          route("match.methods = ['GET']") + route(kPay),
+          route(kPay + "match.methods = ['POST', 'PATCH', 'PUT', 'DELETE']", "cluster = 'site'"),
+          route("name = 'pay'\nidempotency.store = 'a'")})
         EXPECT_EQ(lost(old + route(kPay), after), "") << after;
     for (const std::string& after :
          {route("match.path = '/pay/fast'") + route(kPay), route() + route(kPay),
@@ -304,7 +328,7 @@ TEST(SafetyChecks, AgreesWithRoutingEveryRequest) {
             const RouteSettings *const was = route_in(before), *const is = route_in(after);
             if (was == nullptr) continue;
             if (!was->callers.empty() && is != nullptr && is->callers.empty()) expected.insert("callers");
-            const bool keyed = request.methods[0] == "POST" || request.methods[0] == "PATCH";
+            const bool keyed = request.methods[0] != "GET";
             if (keyed && (is == nullptr || is->name != was->name)) expected.insert("keys");
         }
         ASSERT_THAT(safety_checks_of(weakenings(before, after)), testing::ElementsAreArray(expected))

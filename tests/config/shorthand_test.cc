@@ -30,6 +30,20 @@ TEST(ConfigShorthand, HoldIsADurationOrZero) {
     EXPECT_TRUE(bare.error().message.starts_with("--hold: "));
 }
 
+TEST(ConfigShorthand, AcceptLossIsForAServer) {
+    Shorthand options{.to = "3000", .service = "shop"};
+    for (const char* keys : {"redis://cache", "postgres://db/shop"}) {
+        options.keys = keys;
+        for (const bool accept_loss : {false, true}) {
+            options.accept_loss = accept_loss;
+            EXPECT_EQ(settings_for(options).stores.at(0).accept_loss, accept_loss) << keys;
+        }
+    }
+    options.keys = "./keys";
+    EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message,
+                HasSubstr("--accept-loss: "));
+}
+
 TEST(ConfigShorthand, ExactlyOnceNeedsPostgres) {
     Shorthand options{
         .to = "3000", .keys = "postgres://db/shop", .service = "shop", .exactly_once = {.all = true}};

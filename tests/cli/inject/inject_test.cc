@@ -325,21 +325,29 @@ TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
               std::string::npos);
 }
 
-TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
+TEST(InjectKeys, AStoreForOneSidecarAmongSeveralNeedsAcceptLoss) {
     const std::string scaler =
         "---\nkind: HorizontalPodAutoscaler\nspec: { scaleTargetRef: { name: shop }, maxReplicas: 4 }\n";
+    const std::string two = deployment(kNamedPort, "", "replicas: 2");
     const InjectOptions memory{
         .changes =
             "[store.s]\nkind = \"memory\"\n\n[[route]]\nname = \"app\"\nidempotency = { store = \"s\" }\n"};
-    for (const std::string& text : {deployment(kNamedPort, "", "replicas: 2"), deployment() + scaler,
-                                    replaced(deployment(), "Deployment", "DaemonSet")})
-        EXPECT_TRUE(Output(text, memory).says("is executed twice")) << text;
+    InjectOptions accepting = memory;
+    accepting.accept_loss = true;
+    for (const std::string& text :
+         {two, deployment() + scaler, replaced(deployment(), "Deployment", "DaemonSet")}) {
+        EXPECT_PART(refusal(text, memory), "add --accept-loss");
+        EXPECT_EQ(Output(text, accepting).settings.routes.at(0).idempotency.value().store, "s");
+    }
     EXPECT_FALSE(Output(deployment(kNamedPort, "", "replicas: 1"), memory).says("twice"));
+    EXPECT_EQ(refusal(annotated(two, "outrider/accept-loss: 'true'"), memory), "no refusal");
+    EXPECT_PART(refusal(annotated(two, "outrider/accept-loss: 'false'"), accepting), "its own key store");
+    EXPECT_PART(refusal(annotated(two, "outrider/accept-loss: true"), memory), "in quotes");
+
     const std::string log = "idempotency.store = 's'\n[store.s]\nkind = 'log'\npath = '/k'\n";
-    EXPECT_TRUE(Output(deployment(kNamedPort, "", "replicas: 2") +
-                           config_map(custom_config("[::]:81", "[::1]:80", log)),
-                       {.config = "own"})
-                    .says("its own key store, named `s`"));
+    const std::string custom = two + config_map(custom_config("[::]:81", "[::1]:80", log));
+    EXPECT_PART(refusal(custom, {.config = "own"}), "its own key store, named `s`");
+    EXPECT_EQ(refusal(custom, {.config = "own", .accept_loss = true}), "no refusal");
 }
 
 TEST(InjectAgain, KeepsEarlierOptionsUnlessNewOnesReplaceThem) {

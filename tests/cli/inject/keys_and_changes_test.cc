@@ -1,5 +1,6 @@
 // Tests the choice of a store, and --config-file.
 #include "cli/inject/file_changes.h"
+#include "cli/inject/sidecar_file.h"
 #include "tests/cli/inject/injection.h"
 
 namespace outrider::cli::injection {
@@ -52,6 +53,26 @@ TEST(InjectKeys, ExactlyOnceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
 TEST(InjectKeys, ThePasswordComesFromTheMountedSecret) {
     EXPECT_EQ(Output(shop(), {.keys_secret = "keys"}).settings.stores.at(0).password_file,
               "/run/outrider-keys/url");
+}
+
+TEST(InjectKeys, AcceptLossAppliesToTheStoreThatInjectWrites) {
+    EXPECT_FALSE(Output(shop(), {.keys_secret = "keys"}).settings.stores.at(0).accept_loss);
+    const InjectOptions accepting{.keys_secret = "keys", .accept_loss = true};
+    const Output out(shop(), accepting);
+    EXPECT_TRUE(out.settings.stores.at(0).accept_loss);
+    EXPECT_FALSE(out.says("--accept-loss"));
+    const std::string own =
+        "store.own.url = 'redis://own'\n[[route]]\nlistener = 'inbound'\ncluster = 'app'\nmatch.path = "
+        "'/a'\nidempotency.store = 'own'";
+    EXPECT_PART(Output(shop(), changing(own, accepting)).notes, "--accept-loss does not change store `own`");
+}
+
+TEST(InjectKeys, ALocalStoreSufficesForThePodsOwnCalls) {
+    const std::string outbound =
+        "store.own.kind = 'memory'\nlistener = [{ name = 'out', listen = '127.0.0.1:81' }]\n"
+        "[[cluster]]\nname = 'bank'\nendpoints = ['bank:80']\n"
+        "[[route]]\nlistener = 'out'\ncluster = 'bank'\nidempotency.store = 'own'";
+    EXPECT_EQ(refusal(shop("", "replicas: 3"), changing(outbound)), "no refusal");
 }
 
 TEST(InjectChanges, TablesMergeByKeyAndRoutesByNameWithNewOnesFirst) {
@@ -117,7 +138,10 @@ TEST(InjectChanges, ARouteInheritsOnlyWhatItCanUse) {
         EXPECT_FALSE(route_with(lines).idempotency) << lines;
         EXPECT_EQ(route_with(lines).leader_guard, "") << lines;
     }
-    EXPECT_EQ(route_with("cluster = 'app'\nmatch.methods = ['PUT']").leader_guard, "shop");
+    EXPECT_TRUE(route_with("cluster = 'app'\nmatch.methods = ['PUT']").idempotency);
+    const config::RouteSettings locks = route_with("cluster = 'app'\nmatch.methods = ['LOCK']");
+    EXPECT_FALSE(locks.idempotency);
+    EXPECT_EQ(locks.leader_guard, "shop");
     for (const std::string keys : {"{ store = 'keys' }", "{ mode = 'webhook', key = ['json:/id'] }"})
         EXPECT_NE(route_with("cluster = 'app'\nidempotency = " + keys).idempotency.value().on_unknown,
                   config::OnUnknown::kExactlyOnce);
@@ -302,6 +326,20 @@ TEST(InjectChanges, FalseOptsOutWithoutAWarning) {
                  out.says("will be executed twice") || out.says("may be executed twice"))
         << out.notes;
     EXPECT_EQ(secret_of(Output(shop(), changing(app))), "") << "an unused URL keeps a pod unready";
+}
+
+TEST(InjectChanges, AnOptOutReachesTheSidecarAndNeedsAnImageThatKnowsIt) {
+    const Output out(shop(), changing(new_route("pay") + "[[route]]\nname = 'app'\nidempotency = false"));
+    EXPECT_TRUE(out.settings.routes.at(1).idempotency_off);
+
+    // This is the output of a release that dropped the line from the sidecar's file.
+    const std::string file = out.file().substr(out.file().find('\n') + 1);
+    const std::string dropped = replaced(file, "idempotency = false\n", "");
+    Json earlier = out.objects.at(0);
+    earlier["spec"]["template"]["metadata"]["annotations"]["outrider/config"] =
+        replaced(replaced(out.file(), file, dropped), short_digest(file), short_digest(dropped));
+    EXPECT_PART(refusal_without_options(earlier.dump()), "pass --image");
+    EXPECT_TRUE(Output(earlier.dump(), {.image = "outrider:2"}).settings.routes.at(1).idempotency_off);
 }
 
 TEST(InjectChanges, RoutesKeepTheirOrderAndScrapesStayInThePod) {

@@ -192,6 +192,12 @@ TEST(Routing, NoSpellingLosesAGuardOrGetsOtherCallers) {
     EXPECT_EQ(taken("/A", {exact("/a", kRate)}), "404");
 }
 
+TEST(Routing, InheritedKeysAreNoGuard) {
+    Route inheriting = rest(kKeys);
+    inheriting.inherits_idempotency = true;
+    EXPECT_EQ(taken("/A", {exact("/a", kRate), inheriting}), "/a");
+}
+
 TEST(Routing, AServiceThatIgnoresOnlyOneDifferenceKeepsItsGuardsToo) {
     const std::vector<Route> routes{exact("/a/b", kRate), prefix("/a", kOps), rest()};
     EXPECT_EQ(taken("/A/b", routes), "/a/b");
