@@ -52,7 +52,7 @@ def test_no_spelling_evades_a_guard():
               + route("login", match={"path": "/login"}, cluster="app", rate_limit={"rate": 0.01, "burst": 1})
               + route("pay", match={"path": "/carts/{id}/checkout"}, cluster="app",
                       idempotency={"store": "keys"})
-              + route(cluster="app") + '[store.keys]\nkind = "memory"\n')
+              + route(cluster="app", idempotency=False) + '[store.keys]\nkind = "memory"\n')
     executions = {"/refund": 0, "/admin": 0, "/login": 1, "/carts/7/checkout": 1, "/carts/7/items": 4}
 
     def executed(responses):

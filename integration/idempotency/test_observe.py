@@ -217,7 +217,9 @@ def test_suggested_snippet_blocks_the_duplicates(target, key, keys):
         assert targets == targets[:1] * 4
         path, protected = duplicates(sidecar, 5)["paths"]
         assert protected["summary"].endswith("1 of 2 requests were duplicates; 1 blocked, 0 forwarded")
-        assert (path["repeats"], path["lines"]) == (1, "") and "now gets these requests" in path["advice"]
+        # The catch-all route inherits keys from the snippet's route, but not content-based deduplication.
+        advice = "now reads the idempotency key" if key else "now gets these requests"
+        assert (path["repeats"], path["lines"]) == (1, "") and advice in path["advice"]
         if "idempotency" in keys:
             assert post(sidecar, "earlier", target=target).one("idempotent-replayed") == b"true"
 
