@@ -57,8 +57,8 @@ def running(text, **options):
     return Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"), **options)
 
 
-def with_readme_file(application_port, home):
-    return running(README_FILE.replace(":3000", f":{application_port}"), environment={"HOME": str(home)})
+def with_readme_file(application_port, home, text=README_FILE):
+    return running(text.replace(":3000", f":{application_port}"), environment={"HOME": str(home)})
 
 
 def transfer(sidecar, key, **options):
@@ -118,7 +118,8 @@ def test_top_shows_duplicates_and_rejected_retries_with_the_readme_config(tmp_pa
     def top():
         return " ".join(run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout.split())
 
-    with app() as shop, with_readme_file(shop.port, tmp_path) as sidecar:
+    opted_out = README_FILE.replace("\n[store.keys]", "idempotency = false\n\n[store.keys]")
+    with app() as shop, with_readme_file(shop.port, tmp_path, opted_out) as sidecar:
         assert "DUPLICATES" not in top()
         for token in "old", "new":
             post(sidecar, "order-1", target="/api/pay")

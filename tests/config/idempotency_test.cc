@@ -168,20 +168,19 @@ TEST(ConfigIdempotency, TheSettingsOfAWebhookLoadAgainAsTheyArePrinted) {
 }
 
 TEST(ConfigIdempotency, PutAndDeleteAreCoveredByDefaultForAKeyInAHeader) {
-    const std::pair<const char*, bool> cases[] = {{"", true},
-                                                  {R"(header = "X-Key")", true},
-                                                  {R"(methods = ["POST", "PATCH"])", false},
-                                                  {R"(key = ["json:/id"])", false},
-                                                  {R"(key = ["query:id"])", false},
-                                                  {R"(key = ["header:A", "header:B"])", false},
-                                                  {R"(mode = "webhook", header = "A")", false}};
-    for (const auto& [keys, covered] : cases) {
+    const auto covered = [](const char* keys) {
         const IdempotencySettings s = idempotency_of(keyed(keys));
-        EXPECT_EQ(s.covers("PUT"), covered) << keys;
-        EXPECT_EQ(s.covers("DELETE"), covered) << keys;
-        EXPECT_TRUE(s.covers("POST") && s.covers("PATCH") && !s.covers("GET")) << keys;
         EXPECT_EQ(idempotency_of(to_toml(parse_text(keyed(keys)).settings.value())), s) << keys;
-    }
+        std::vector<std::string> methods{"GET", "POST", "PATCH", "PUT", "DELETE"};
+        std::erase_if(methods, [&](const std::string& method) { return !s.covers(method); });
+        return methods;
+    };
+    for (const char* keys : {"", R"(header = "X-Key")"})
+        EXPECT_THAT(covered(keys), ElementsAre("POST", "PATCH", "PUT", "DELETE")) << keys;
+    for (const char* keys :
+         {R"(methods = ["POST", "PATCH"])", R"(key = ["json:/id"])", R"(key = ["query:id"])",
+          R"(key = ["header:A", "header:B"])", R"(mode = "webhook", header = "A")"})
+        EXPECT_THAT(covered(keys), ElementsAre("POST", "PATCH")) << keys;
 }
 
 TEST(ConfigIdempotency, Cookies) {
