@@ -43,7 +43,8 @@ def test_a_list_of_methods_replaces_the_default(subject):
 
 @pytest.mark.parametrize("method", UPDATES)
 @pytest.mark.parametrize("failure, code, retry", [
-    (resets, 502, {}), (resets, 502, {"retry": GENEROUS_RETRY}), (status(503), 503, {"retry": GENEROUS_RETRY})])
+    (resets, 502, {}), (resets, 502, {"retry": GENEROUS_RETRY}),
+    (status(503), 503, {"retry": GENEROUS_RETRY})])
 def test_the_sidecar_resends_an_update_only_without_a_key(subject, method, failure, code, retry):
     with endpoints(Turns(failure, failure, echo)) as (app,):
         sidecar = subject.serve(app.port, idempotency=KEYS, more=STORE, **retry)
