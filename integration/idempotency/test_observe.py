@@ -217,7 +217,9 @@ def test_suggested_snippet_blocks_the_duplicates(target, key, keys):
         assert targets == targets[:1] * 4
         path, protected = duplicates(sidecar, 5)["paths"]
         assert protected["summary"].endswith("1 of 2 requests were duplicates; 1 blocked, 0 forwarded")
-        assert (path["repeats"], path["lines"]) == (1, "") and "now gets these requests" in path["advice"]
+        # The catch-all route inherits keys from the snippet's route, but not content-based deduplication.
+        advice = "now reads the idempotency key" if key else "now gets these requests"
+        assert (path["repeats"], path["lines"]) == (1, "") and advice in path["advice"]
         if "idempotency" in keys:
             assert post(sidecar, "earlier", target=target).one("idempotent-replayed") == b"true"
 
@@ -383,7 +385,7 @@ def test_other_write_methods_count_only_with_a_key_and_the_snippet_blocks_them(m
 
 
 def test_admin_ui_names_a_method_whose_keys_the_route_ignores():
-    with observing(STORE, idempotency={"store": "keys"}) as sidecar:
+    with observing(STORE, idempotency={"store": "keys", "methods": ["POST"]}) as sidecar:
         twice(sidecar, "first", method="PUT")
         (row,) = duplicates(sidecar, 2)["paths"]
         assert "add PUT to its idempotency.methods" in row["advice"]
