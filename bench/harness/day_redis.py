@@ -92,7 +92,8 @@ class Setup(contextlib.ExitStack):
                 self.add_master(range(SLOTS * number // masters, SLOTS * (number + 1) // masters))
             self.wait_for_cluster()
         place = Place(run=self.directory, stores=self.directory, build=options.build, backend=shop)
-        self.peer = KeyedPeer(Variant("day", f'url = "redis://127.0.0.1:{self.nodes[0].port}"'), place, "24h")
+        store = f'url = "redis://127.0.0.1:{self.nodes[0].port}"\naccept_loss = true'
+        self.peer = KeyedPeer(Variant("day", store), place, "24h")
         self.sidecar = self.peer.start(None) or sys.exit("bench/day: the sidecar does not start")
         self.callback(self.sidecar.stop)
         wait_for("the store", lambda: self.peer.store()["workers_connected"])

@@ -35,7 +35,7 @@ VARIANTS = (
     Variant("memory", 'kind = "memory"\nmax_memory = "2GiB"'),
     Variant("log", 'kind = "log"\npath = "{DIRECTORY}"\nsync = "group"\nmax_memory = "2GiB"'),
     Variant("log, no sync", 'kind = "log"\npath = "{DIRECTORY}"\nsync = "none"\nmax_memory = "2GiB"'),
-    Variant("redis", 'kind = "redis"\nurl = "redis://127.0.0.1:{REDIS}/0"'),
+    Variant("redis", 'kind = "redis"\nurl = "redis://127.0.0.1:{REDIS}/0"\naccept_loss = true'),
 )
 
 

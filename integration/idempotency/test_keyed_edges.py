@@ -181,7 +181,8 @@ def test_a_response_without_a_body_waits_for_its_record_also_when_it_is_too_larg
 
     try:
         wait_until(lambda: accepts(port), 10, "the start of Redis")
-        store = {"kind": "redis", "url": f"redis://127.0.0.1:{port}/0", "operation_timeout": "5s"}
+        store = {"kind": "redis", "url": f"redis://127.0.0.1:{port}/0", "operation_timeout": "5s",
+                 "accept_loss": True}
         with app(script=script) as upstream, \
              Sidecar(keyed(upstream.port, {"max_response": size}, store)) as sidecar:
             wait_until(lambda: state_of(sidecar, "head").get("state") == "absent", 10,

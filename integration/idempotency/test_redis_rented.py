@@ -108,12 +108,16 @@ def test_sentinels_take_tls_and_a_password(backend, upstream):
 
 def test_redis_that_may_lose_keys_raises_an_alert_unless_the_loss_is_accepted(backend, upstream):
     rented = [f'rename-command {name} ""' for name in ("ROLE", "CONFIG", "CLUSTER")]
-    with Server(*rented, "maxmemory 64mb", "maxmemory-policy volatile-lru", program=backend) as forgetful, \
-            Server(*rented, "appendonly yes", "user blind on >pw ~* &* +@all -info", program=backend) as safe:
+    cache = ["maxmemory 64mb", "maxmemory-policy volatile-lru", "appendonly no"]
+    with Server(*rented, *cache, "user blind on >pw ~* &* +@all -info", program=backend) as forgetful, \
+            Server(*rented, program=backend) as safe:
         stores = {"forgetful": {"url": f"redis://{forgetful.address}"},
-                  "accepted": {"url": f"redis://{forgetful.address}", "accept_loss": True},
+                  "accepted": {"url": f"redis://{forgetful.address}", "accept_loss": True, "prefix": "a:"},
                   "safe": {"url": f"redis://{safe.address}"},
-                  "blind": {"url": f"redis://blind:pw@{safe.address}"}}
+                  "blind": {"url": f"redis://blind:pw@{forgetful.address}", "prefix": "b:"}}
+        # Only a store that exists already may stay on such a server.
+        with sidecar_for(upstream, {"earlier": {**stores["forgetful"], "accept_loss": True}}) as sidecar:
+            assert_works(sidecar, "earlier")
         with sidecar_for(upstream, stores) as sidecar:
             for name, risks in {"forgetful": ["maxmemory-policy is volatile-lru", "no append-only file"],
                                 "accepted": [], "safe": [], "blind": ["allow this user to run INFO"]}.items():

@@ -480,6 +480,8 @@ def test_a_flood_of_unknown_outcome_keys_and_a_store_that_fills_up():
 
 def test_a_redis_that_may_lose_keys_is_a_problem():
     with StoreKind("redis") as store:
+        with sidecar_with(store, keyed_body(1)) as earlier:
+            wait_until(lambda: store_page(earlier).get("identity"))
         assert store.redis.ask("CONFIG", "SET", "appendonly", "no") == b"+OK"
         with sidecar_with(store, keyed_body(1)) as sidecar:
             alert = wait_for_alert(sidecar, "may lose keys")

@@ -15,6 +15,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const RedisReader reader = make_redis_reader();
     redisReaderFeed(reader.get(), reinterpret_cast<const char*>(data), size);
     const RedisNames names{.prefix = "p:"};
+    Claim claim;
+    if (size % 4 >= 2) claim.request.exclusive_template = operation_template({}, "");
     const RedisTransaction::Intent intents[] = {
         RedisTransaction::Claiming{}, RedisTransaction::Renewal{}, Report(Completed{}),
         Report(Released{}),           Report(Aborted{}),           Resolution::kExecuted,
@@ -27,7 +29,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
             std::optional<RedisTransaction>& transaction = transactions[i];
             if (!transaction) {
                 transaction.emplace(names, RedisTransaction::Input{
-                                               .claim = {}, .intent = intents[i], .again = size % 2 == 0});
+                                               .claim = claim, .intent = intents[i], .again = size % 2 == 0});
                 transaction->begin();
             }
             if (!std::holds_alternative<RedisRequest>(transaction->on_reply(*reply, {}))) transaction.reset();

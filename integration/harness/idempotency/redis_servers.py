@@ -53,7 +53,7 @@ def read_reply(stream):
 
 class Server(Process):
     """One server or Sentinel with these lines of configuration. If `tls` is set to a certificate
-    from pki.py, it accepts only TLS."""
+    from pki.py, it accepts only TLS. A server has an append-only file, unless `lines` turn that off."""
 
     def __init__(self, *lines, program="redis-server", sentinel=False, password=None, tls=None):
         self.name = program
@@ -61,7 +61,7 @@ class Server(Process):
         self.port, self.sentinel, self.password, self.tls = free_port(), sentinel, password, tls
         own = ["bind 127.0.0.1", f"port {0 if tls else self.port}"]
         if not sentinel:
-            own += ['save ""', "repl-diskless-sync-delay 0"]
+            own += ['save ""', "appendonly yes", "appendfsync no", "repl-diskless-sync-delay 0"]
         if password:
             own += [f"requirepass {password}"]
         if tls:

@@ -68,7 +68,7 @@ class ReplicatedShop(contextlib.ExitStack):
 
     def open(self):
         self.threads = self.enter_context(concurrent.futures.ThreadPoolExecutor(16))
-        self.redis = self.enter_context(Server("maxmemory 8mb"))
+        self.redis = self.enter_context(Server("maxmemory 8mb", "appendonly no"))
         self.second = self._start_replica("second")
         if self.has_leader:
             wait_until(lambda: self.second.admin("/leader/shop").status == 200, what="a leader")

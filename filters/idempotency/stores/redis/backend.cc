@@ -31,7 +31,8 @@ class RunningTransaction : public std::enable_shared_from_this<RunningTransactio
     }
     void on_answer(const RedisAnswer& answer) {
         if (answer.reply == nullptr) {
-            done_(answer);
+            std::optional<RedisTransaction::Outcome> outcome = transaction_.on_failure();
+            done_(outcome ? RedisTransactionResult(std::move(*outcome)) : RedisTransactionResult(answer));
             return;
         }
 
@@ -58,6 +59,13 @@ class RunningTransaction : public std::enable_shared_from_this<RunningTransactio
     std::uint16_t slot_ = 0;
 };
 
+// Returns a number that is equal for all requests that may be retries of each other. A collision only defers
+// a claim without need.
+std::size_t retry_group_of(const KeyedRequest& request) {
+    const std::string_view exclusive = request.exclusive_template;
+    return std::hash<std::string_view>{}(exclusive.empty() ? request.operation.raw() : exclusive);
+}
+
 template <typename Reply>
 Reply reply_of_transaction(RedisTransactionResult result) {
     if (const auto* failed = std::get_if<RedisAnswer>(&result)) return failed->failure;
@@ -80,7 +88,7 @@ bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> don
     const bool check_is_due = checking_format_ || !router_.connect_result_known();
     const bool format_checked =
         shared_.format == RedisFormat::kCurrent && (!check_is_due || router_.names().sharded);
-    const auto owner = behind_owners_.find(claim.request.operation);
+    const auto owner = behind_owners_.find(retry_group_of(claim.request));
     if (format_checked && owner == behind_owners_.end()) {
         return run_redis_transaction(loop_, router_, {.claim = claim, .intent = RedisTransaction::Claiming{}},
                                      [done = std::move(done)](RedisTransactionResult result) {
@@ -107,7 +115,7 @@ void RedisBackend::send_deferred(const DeferredClaims& claims, bool may_claim) {
 template <typename Reply>
 bool RedisBackend::send_for_owner(RedisTransaction::Input input, std::function<void(Reply)> done) {
     if (!up_) return false;
-    const auto queue = behind_owners_.emplace(input.claim.request.operation, DeferredClaims{});
+    const auto queue = behind_owners_.emplace(retry_group_of(input.claim.request), DeferredClaims{});
     auto finish = [this, queue, done = std::move(done)](RedisTransactionResult result) {
         const DeferredClaims deferred = std::move(queue->second);
         behind_owners_.erase(queue);

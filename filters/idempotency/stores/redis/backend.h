@@ -4,9 +4,9 @@
 // A transaction may take several round trips, and each has an operation_timeout of its own.
 //
 // A claim is deferred while this worker renews or reports an equal request, which is one with the same
-// operation (rules/key.h). Otherwise a retry could take a key that Redis has lost, just before the owner
-// restores that key. If the owner's transaction fails, the deferred claim fails too. Claims are also deferred
-// until the store's format is checked (redis/format.h).
+// operation or the same exclusive key (rules/key.h). Otherwise a retry could take a key that Redis has lost,
+// just before the owner restores that key. If the owner's transaction fails, the deferred claim fails too.
+// Claims are also deferred until the store's format is checked (redis/format.h).
 #pragma once
 
 #include <cstdint>
@@ -76,9 +76,9 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     bool checking_format_ = false;
     DeferredClaims behind_format_check_;
 
-    // Each running renewal or report has one element, which maps its operation to the claims
-    // that wait for it.
-    std::multimap<Digest, DeferredClaims> behind_owners_;
+    // Each running renewal or report has one element, which maps a hash of its operation or its exclusive key
+    // to the claims that wait for it.
+    std::multimap<std::size_t, DeferredClaims> behind_owners_;
 
     std::size_t deferred_count_ = 0;
     RedisRouter router_;

@@ -35,6 +35,26 @@ std::string name(std::string_view prefix, std::size_t tag, std::string_view kind
     return out;
 }
 
+// Returns 66 bits of a digest, as the first characters of its base64url. With the default prefix, a name then
+// fits into an allocation of 32 bytes. A collision can only cost a key its entry, because a claim checks each
+// key that an entry names.
+std::string short_hash(std::string_view target, std::string_view scope) {
+    constexpr std::string_view kDigits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    constexpr std::size_t kLength = 11;
+    Sha256 hash;
+    hash.add(target);
+    hash.add(" ");
+    hash.add(scope);
+    const Sha256::Digest digest = hash.finish();
+
+    std::string text;
+    for (std::size_t bit = 0; text.size() < kLength; bit += 6) {
+        const std::size_t two_bytes = std::size_t{digest[bit / 8]} << 8 | digest[bit / 8 + 1];
+        text += kDigits[(two_bytes >> (10 - bit % 8)) % kDigits.size()];
+    }
+    return text;
+}
+
 template <typename T>
 void put(std::string& out, T value) {
     std::array<char, sizeof value> bytes{};
@@ -133,6 +153,15 @@ std::string RedisNames::operation(std::size_t tag, const Digest& operation) cons
     return redis_entry::name(prefix, tag, "o:", operation.hex());
 }
 
+std::string RedisNames::uuid(std::size_t tag, const KeyedRequest& request) const {
+    const std::string_view target = target_of(request.label.request);
+    return redis_entry::name(prefix, tag, "u:", redis_entry::short_hash(target, request.exclusive_template));
+}
+
+std::string RedisNames::old_keys(std::size_t tag, const KeyLabel& label) const {
+    return redis_entry::name(prefix, tag, "w:", redis_entry::short_hash(target_of(label.request), label.key));
+}
+
 std::string RedisNames::end_user(const Digest& end_user) const {
     const std::string client_key = end_user.hex();
     return redis_entry::name(prefix, redis_tag(client_key), "p:", client_key);
@@ -153,6 +182,10 @@ std::string RedisNames::converted(std::size_t tag) const {
 
 std::string RedisNames::unknown_count() const {
     return std::string(prefix).append(redis_entry::kFormat).append("unknown");
+}
+
+std::string RedisNames::indexing() const {
+    return std::string(prefix).append(redis_entry::kFormat).append("indexing");
 }
 
 std::string RedisNames::key_pattern(std::optional<std::size_t> tag) const {

@@ -1,6 +1,6 @@
 // Names, encodes and decodes what a store keeps in Redis. To avoid confusion, "entry" means a Redis key, and
-// "key" means an idempotency key. This is format 3; any change to the layout needs a new format number. The
-// code does no I/O.
+// "key" means an idempotency key. This is format 3; any change that an earlier release would misread needs a
+// new format number. The code does no I/O.
 //
 // Each name begins with the store's prefix and "v3:". TAG is the first three hex digits of the SHA-256 of the
 // client's key. So all requests that can affect each other have their entries in one slot of a cluster.
@@ -9,12 +9,18 @@
 //   {TAG}o:OPERATION  the id of the key that holds the operation. It counts only while that key says so too
 //   {TAG}p:END_USER   replaces that entry for content-based deduplication: the token of the claim that
 //                     holds the user
+//   {TAG}u:HASH       the id of the key that holds a UUID. Like the entry of an operation, it counts only
+//                     while that key says so too. HASH covers the request's target and exclusive_template
+//   {TAG}w:HASH       the ids of up to kRedisOldKeysMax keys that may hold a UUID, but do not have that
+//                     entry. They are from an earlier release (redis/old_keys.h), or were restored after
+//                     another key had taken the entry. HASH covers the target and the UUID
 //   {TAG}v:TOKEN      says that this claim is void: it was removed, and not lost. The entry is written only
 //                     if a command of the owner may still arrive
-//   {TAG}open         a set with the names of the keys in flight or unknown. It serves only operators. A
-//                     store on one shard has one such set, without a tag
+//   {TAG}open         a set with the names of the keys that are in flight, are unknown or need review. It
+//                     serves only operators. A store on one shard has one such set, without a tag
 //   {TAG}converted    see redis/format.h
 //   unknown           a recent count of the keys with an unknown outcome, which the sidecars share
+//   indexing          see redis/old_keys.h
 //
 // A record has these fields; numbers are little-endian.
 //   1 byte each    phase, why, reexecution, reported, rejected, ttl_from_response, has a response
@@ -59,6 +65,8 @@ struct RedisNames {
 
     std::string key(const RedisKey& key) const;
     std::string operation(std::size_t tag, const Digest& operation) const;
+    std::string uuid(std::size_t tag, const KeyedRequest& request) const;
+    std::string old_keys(std::size_t tag, const KeyLabel& label) const;
     std::string end_user(const Digest& end_user) const;
     std::string void_claim(std::size_t tag, OwnerToken token) const;
     std::string open_set(std::size_t tag) const;
@@ -68,6 +76,7 @@ struct RedisNames {
 
     std::string converted(std::size_t tag) const;
     std::string unknown_count() const;
+    std::string indexing() const;
 
     // Returns a pattern for SCAN that matches the keys of one tag, or of all tags for nullopt.
     std::string key_pattern(std::optional<std::size_t> tag) const;
@@ -79,6 +88,9 @@ struct RedisNames {
 // This is the size of the record at the start of a key's entry. Each change of a key changes its record, so a
 // script compares only these bytes.
 inline constexpr std::size_t kRedisRecordBytes = 141;
+
+// An entry of old_keys() lists at most this many keys, so that a script compares all of its bytes.
+inline constexpr std::size_t kRedisOldKeysMax = kRedisRecordBytes / Digest::kSize;
 
 // This instant stands for the moment at which Redis read an entry.
 // All times of a decoded key are relative to it.

@@ -1,8 +1,13 @@
 #include "filters/idempotency/stores/redis/format.h"
 
+#include <algorithm>
+#include <memory>
+#include <utility>
+
 #include "base/bytes.h"
 #include "base/log.h"
 #include "base/uv/acceptor.h"
+#include "filters/idempotency/stores/redis/info.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -19,11 +24,19 @@ std::string marker_prefix(const RedisNames& names) {
     return names.sharded ? with_hash_tag(names.prefix) : std::string(names.prefix);
 }
 
-RedisRequest request(const RedisNames& names, WallTime now) {
-    const std::string prefix = marker_prefix(names);
+std::string other_format_problem(const RedisNames& names) {
+    return fmt::format(
+        "Redis holds keys in a format that this version cannot read: start the version of Outrider that "
+        "wrote them, or stop that version and discard its keys with the Redis commands `DEL {0}generation` "
+        "and `DEL {0}v2:generation`",
+        marker_prefix(names));
+}
+
+RedisRequest request(const RedisNames& names, WallTime now, bool may_create) {
     const std::string identity = fmt::format("{:0{}x} {}", uv::random_seed(), kIdDigits, now.unix_seconds());
-    return script_request(RedisScript::kMarker, {prefix + "generation", prefix + "v2:generation"},
-                          {kCurrent, identity});
+    return script_request(RedisScript::kMarker,
+                          {redis_marker_name(names), marker_prefix(names) + "v2:generation"},
+                          {kCurrent, identity, may_create ? "create" : "report"});
 }
 
 // Returns an empty identity if the string is malformed.
@@ -53,39 +66,106 @@ void take_reply(RedisRouter& router, RedisShared& shared, const redisReply& repl
     }
 }
 
+// Runs one call of check_redis_format(). The router's callbacks keep this object alive.
+class Check : public std::enable_shared_from_this<Check> {
+  public:
+    Check(uv::Loop& loop, RedisRouter& router, RedisShared& shared, std::function<void()> done)
+        : loop_(loop), router_(router), shared_(shared), done_(std::move(done)) {}
+
+    void read_marker(bool may_create) {
+        const auto take_marker = [this, self = shared_from_this(), may_create](const RedisAnswer& answer) {
+            if (!may_create && answer.reply != nullptr && text_of(*answer.reply) == "absent") {
+                read_settings();
+                return;
+            }
+            if (answer.reply != nullptr) take_reply(router_, shared_, *answer.reply, loop_.now());
+            if (shared_.format == RedisFormat::kUnread && router_.names().sharded) {
+                read_copies();
+            } else {
+                done_();
+            }
+        };
+        router_.ask(request(router_.names(), loop_.wall(), may_create), take_marker);
+    }
+
+  private:
+    // A master that is down, or that forbids INFO, is not known to lose keys.
+    void read_settings() {
+        const auto ask_info = [shards = router_.shards()](std::size_t i) {
+            return RedisRequest{
+                .command = redis_command({"INFO"}), .slot = shards[i], .may_be_refused = true};
+        };
+        const auto take_info = [this](std::size_t, const RedisAnswer& answer) {
+            if (answer.reply == nullptr) return true;
+            has_settings_ = true;
+            // Any fixed choice among the masters keeps the message from changing with the order of replies.
+            refusal_ = std::max(refusal_, redis_setup_refusal(read_redis_info(text_of(*answer.reply))));
+            return true;
+        };
+        router_.ask_all({.count = router_.shards().size(),
+                         .make = ask_info,
+                         .take = take_info,
+                         .done = [self = shared_from_this()] { self->set_up_or_refuse(); }});
+    }
+
+    void set_up_or_refuse() {
+        if (has_settings_ && refusal_.empty()) {
+            read_marker(/*may_create=*/true);
+            return;
+        }
+
+        // Another thread may have found a marker meanwhile.
+        RedisFormat format = shared_.format;
+        if (has_settings_ && format != RedisFormat::kCurrent) {
+            if (shared_.set_refusal(refusal_)) log_error("store {}: {}", shared_.settings.name, refusal_);
+            shared_.format.compare_exchange_strong(format, RedisFormat::kRefused);
+        }
+        done_();
+    }
+
+    void read_copies() {
+        const auto read_copy = [this](std::size_t tag) {
+            return key_request({"GET", router_.names().converted(tag)});
+        };
+        const auto take_copy = [this](std::size_t, const RedisAnswer& copy) {
+            RedisFormat expected = RedisFormat::kUnread;
+            if (copy.reply != nullptr && text_of(*copy.reply) == kCurrent)
+                shared_.format.compare_exchange_strong(expected, RedisFormat::kCurrent);
+            return true;
+        };
+        router_.ask_all({.count = kMarkerCopies,
+                         .make = read_copy,
+                         .take = take_copy,
+                         .done = [self = shared_from_this()] { self->done_(); }});
+    }
+
+    uv::Loop& loop_;
+    RedisRouter& router_;
+    RedisShared& shared_;
+    const std::function<void()> done_;
+
+    // This is true once a master has replied to INFO.
+    bool has_settings_ = false;
+    std::string refusal_;
+};
+
 }  // namespace redis_format
 }  // namespace
 
 void check_redis_format(uv::Loop& loop, RedisRouter& router, RedisShared& shared,
                         const std::function<void()>& done) {
-    const auto read_copy = [&router](std::size_t tag) {
-        return key_request({"GET", router.names().converted(tag)});
-    };
-    const auto take_copy = [&shared](std::size_t, const RedisAnswer& copy) {
-        RedisFormat expected = RedisFormat::kUnread;
-        if (copy.reply != nullptr && text_of(*copy.reply) == redis_format::kCurrent)
-            shared.format.compare_exchange_strong(expected, RedisFormat::kCurrent);
-        return true;
-    };
-
-    const auto take_marker = [=, &loop, &router, &shared](const RedisAnswer& answer) {
-        if (answer.reply != nullptr) redis_format::take_reply(router, shared, *answer.reply, loop.now());
-        if (shared.format != RedisFormat::kUnread || !router.names().sharded) {
-            done();
-            return;
-        }
-        router.ask_all(
-            {.count = redis_format::kMarkerCopies, .make = read_copy, .take = take_copy, .done = done});
-    };
-    router.ask(redis_format::request(router.names(), loop.wall()), take_marker);
+    const bool may_create = shared.settings.accept_loss || shared.format == RedisFormat::kCurrent;
+    std::make_shared<redis_format::Check>(loop, router, shared, done)->read_marker(may_create);
 }
 
-std::string other_format_problem(const RedisNames& names) {
-    return fmt::format(
-        "Redis holds keys in a format that this version cannot read: start the version of Outrider that "
-        "wrote them, or stop that version and discard its keys with the Redis commands `DEL {0}generation` "
-        "and `DEL {0}v2:generation`",
-        redis_format::marker_prefix(names));
+std::string redis_marker_name(const RedisNames& names) {
+    return redis_format::marker_prefix(names) + "generation";
+}
+
+std::string redis_format_problem(const RedisNames& names, const RedisShared& shared) {
+    const RedisFormat format = shared.format;
+    if (format == RedisFormat::kRefused) return shared.refusal();
+    return format == RedisFormat::kOther ? redis_format::other_format_problem(names) : "";
 }
 
 }  // namespace outrider::idempotency

@@ -2,9 +2,30 @@
 
 #include <algorithm>
 
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
 #include "base/bytes.h"
 
 namespace outrider::idempotency {
+namespace {
+
+// Returns the advice to change `settings`, each of which is "NAME VALUE".
+//
+// CONFIG SET alone is undone by the next restart. But it must come first: a Redis that is restarted with
+// `appendonly yes`, and has no append-only file yet, ignores its snapshot and starts empty.
+std::string permanent_redis_fix(const std::vector<std::string_view>& settings) {
+    return fmt::format(
+        "on each Redis server, run `CONFIG SET {}` and `CONFIG REWRITE`, and add `--{}` to its command line "
+        "if it has no config file or gets these settings as options",
+        fmt::join(settings, "`, `CONFIG SET "), fmt::join(settings, " --"));
+}
+
+constexpr std::string_view kRedisNoEviction = "maxmemory-policy noeviction";
+constexpr std::string_view kRedisAppendOnly = "appendonly yes";
+constexpr std::string_view kRedisSyncAlways = "appendfsync always";
+
+}  // namespace
 
 RedisInfo read_redis_info(std::string_view text) {
     // A heading precedes the first field, so each field follows a line break.
@@ -40,11 +61,13 @@ std::vector<std::string> redis_risks(const RedisInfo& info, const config::StoreS
 
     if (info.evicts_keys()) {
         add("Redis may evict keys (maxmemory-policy is " + info.eviction_policy +
-            "), and a request whose key was evicted is executed again: set maxmemory-policy to noeviction");
+            "), and a request whose key was evicted is executed again: " +
+            permanent_redis_fix({kRedisNoEviction}));
     }
-    if (info.append_only.has_value() && !*info.append_only) {
+    if (info.has_no_append_only_file()) {
         add("Redis has no append-only file, so retries of recent requests are executed again after it "
-            "restarts: set appendonly to yes");
+            "restarts: " +
+            permanent_redis_fix({kRedisAppendOnly, kRedisSyncAlways}));
     }
     if (info.has_online_replica && settings.wait_replicas == 0) {
         add("Redis has a replica that may be missing the newest keys, so their requests are executed again "
@@ -54,6 +77,26 @@ std::vector<std::string> redis_risks(const RedisInfo& info, const config::StoreS
         add("Redis does not report its eviction policy or append-only setting: allow this user to run INFO");
     }
     return risks;
+}
+
+std::string redis_setup_refusal(const RedisInfo& info) {
+    std::vector<std::string> reasons;
+    std::vector<std::string_view> settings;
+    if (info.evicts_keys()) {
+        reasons.push_back("may evict keys (maxmemory-policy is " + info.eviction_policy + ")");
+        settings.push_back(kRedisNoEviction);
+    }
+    if (info.has_no_append_only_file()) {
+        reasons.emplace_back("has no append-only file");
+        settings.push_back(kRedisAppendOnly);
+        settings.push_back(kRedisSyncAlways);
+    }
+    if (reasons.empty()) return {};
+
+    return fmt::format(
+        "Redis {}, so Outrider refuses to set up a key store on it: {}. To accept that a retry is executed "
+        "again after Redis loses its key, set accept_loss = true for this store, or pass --accept-loss",
+        fmt::join(reasons, " and "), permanent_redis_fix(settings));
 }
 
 }  // namespace outrider::idempotency

@@ -29,6 +29,7 @@ struct RedisInfo {
 
     // The volatile-* policies count too, because the store's entries have a TTL.
     bool evicts_keys() const { return !eviction_policy.empty() && eviction_policy != "noeviction"; }
+    bool has_no_append_only_file() const { return append_only.has_value() && !*append_only; }
 };
 
 // Parses the text of a reply to INFO.
@@ -38,5 +39,9 @@ RedisInfo read_redis_info(std::string_view text);
 // Returns one sentence with advice for each risky setting, or for settings that the server hides. The result
 // is empty if the store sets accept_loss.
 std::vector<std::string> redis_risks(const RedisInfo& info, const config::StoreSettings& settings);
+
+// Returns why no store may be set up on this server, and how to fix that. The result is empty unless the
+// server is known to evict keys, or to have no append-only file.
+std::string redis_setup_refusal(const RedisInfo& info);
 
 }  // namespace outrider::idempotency

@@ -14,10 +14,12 @@ namespace {
 namespace lua {
 
 // The scripts share no variables. Each names its KEYS and ARGV in its first lines, with these words:
-//   open           the set of the keys that are in flight or unknown
+//   open           the set of the keys that are in flight, are unknown or need review
 //   key            the entry of the idempotency key
 //   record         the value of that entry
 //   operation      the entry that names this request's key; it is shared by retries with other credentials
+//   uuid           the entry that names an exclusive key; it is shared by all retries with that UUID
+//   old_keys       the entry that lists the keys with that UUID which were stored without `uuid`
 //   person         the entry that names the latest claim of one sender (content-based deduplication)
 //   token          the random number that identifies one claim
 //   life           the milliseconds until a new entry expires
@@ -28,15 +30,18 @@ namespace lua {
 // `key` and the key's `id` into `operation`, adds the key to `open`, and returns 1. Otherwise, it writes
 // nothing, and returns both entries in the format of kRead below. In that reply, the remaining life of
 // `operation` is always given as 0.
+//
+// An exclusive key also passes `uuid` and `old_keys`. Both must be absent too, and `id` goes into `uuid`.
 constexpr std::string_view kClaim = R"lua(
-local open, key, operation = KEYS[1], KEYS[2], KEYS[3]
+local open, key, operation, uuid = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local record, id, life = ARGV[1], ARGV[2], ARGV[3]
-if redis.call('EXISTS', key, operation) ~= 0 then
+if redis.call('EXISTS', unpack(KEYS, 2)) ~= 0 then
   return {redis.call('GET', key), redis.call('PTTL', key), redis.call('GET', operation), 0}
 end
 redis.call('SADD', open, key)
 redis.call('SET', key, record, 'PX', life)
 redis.call('SET', operation, id, 'PX', life)
+if uuid then redis.call('SET', uuid, id, 'PX', life) end
 return 1
 )lua";
 
@@ -109,18 +114,20 @@ return {record, redis.call('PTTL', key)}
 )lua";
 
 // Returns a list with the identity in the store's `marker` (redis/format.h), or "other" if the store has
-// another format. Writes `format` and `identity` where they are missing. A failure to write the identity is
-// ignored, because a server that refuses writes must still serve replays. The identity is then empty.
+// another format. If the store has no marker, the script writes one if `absent` is "create", and otherwise
+// returns "absent". It also writes `identity` if that is missing. A failure to write the identity is ignored,
+// because a server that refuses writes must still serve replays. The identity is then empty.
 //
 // The DEL looks redundant, but it lets the script run when Redis is out of memory. Redis checks its memory
 // only at a script's first write. DEL needs no memory, so it passes that check, and the later writes are then
 // allowed.
 constexpr std::string_view kMarker = R"lua(
 local marker, former = KEYS[1], KEYS[2]
-local format, identity = ARGV[1], ARGV[2]
+local format, identity, absent = ARGV[1], ARGV[2], ARGV[3]
 if redis.call('EXISTS', marker, former) == 0 then
+  if absent ~= 'create' then return 'absent' end
   redis.call('DEL', marker)
-  redis.call('HSET', marker, 'format', format)
+  redis.call('HSET', marker, 'format', format, 'uuids', 'indexed')
 end
 if redis.call('TYPE', marker).ok ~= 'hash' or redis.call('HGET', marker, 'format') ~= format then
   return 'other'
@@ -129,9 +136,25 @@ if not redis.call('HGET', marker, 'identity') then redis.pcall('HSET', marker, '
 return {redis.call('HGET', marker, 'identity') or ''}
 )lua";
 
+// Adds a key's `id` to `old_keys`, and makes that entry last for at least `life`. Returns 1 if it has added
+// the id, and 0 if the entry has the id already, or has reached `bytes_max`.
+constexpr std::string_view kAddOldKey = R"lua(
+local old_keys, id, life, bytes_max = KEYS[1], ARGV[1], ARGV[2], tonumber(ARGV[3])
+local ids, left = redis.call('GET', old_keys) or '', redis.call('PTTL', old_keys)
+local listed = string.find(ids, id, 1, true)
+if not listed and #ids >= bytes_max then return 0 end
+if not listed then ids = ids .. id end
+if left < tonumber(life) then
+  redis.call('SET', old_keys, ids, 'PX', life)
+elseif not listed then
+  redis.call('SET', old_keys, ids, 'KEEPTTL')
+end
+return listed and 0 or 1
+)lua";
+
 // The order is that of RedisScript.
-constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,
-                                                           kSwap,  kPeek,         kMarker};
+constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,     kSwap,
+                                                           kPeek,  kMarker,       kAddOldKey};
 
 }  // namespace lua
 

@@ -20,8 +20,8 @@
 namespace outrider::idempotency {
 
 // scripts.cc describes the keys, the arguments and the reply of each script.
-enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kMarker };
-inline constexpr std::size_t kRedisScripts = 6;
+enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kMarker, kAddOldKey };
+inline constexpr std::size_t kRedisScripts = 7;
 
 // Returns the script's Lua source, which is static.
 std::string_view script_text(RedisScript script);
@@ -74,8 +74,8 @@ std::string_view text_of(const redisReply& reply);
 std::optional<std::int64_t> integer_of(const redisReply& reply);
 std::span<const redisReply* const> elements_of(const redisReply& reply);
 
-// Returns true for the integer 1, with which kClaim, kClaimContent, kSwap and DEL report
-// that they have written.
+// Returns true for the integer 1, with which kClaim, kClaimContent, kSwap, kAddOldKey and DEL report that
+// they have written.
 bool reports_write(const redisReply& reply);
 
 // A reply to SCAN or SSCAN.

@@ -36,8 +36,9 @@ bool uses_open_sets(const KeyQuery& query) {
 
 bool matches(const KeyQuery& query, const PeekedKey& key) {
     const KeyPhase phase = key.view.phase;
-    return phase != KeyPhase::kAbsent && query.phase.value_or(phase) == phase &&
-           (!query.key || key.state.label.has_key(*query.key));
+    const bool is_in_phase = query.phase.value_or(phase) == phase ||
+                             (query.phase == KeyPhase::kUnknown && key.view.needs_review());
+    return phase != KeyPhase::kAbsent && is_in_phase && (!query.key || key.state.label.has_key(*query.key));
 }
 
 Error failure_of(const RedisAnswer& answer) {

@@ -1,7 +1,7 @@
 // Finds, lists and counts the keys of a Redis store for operators, in small steps.
 //
 // Indexes would slow down requests, so Redis keeps only the sets of "open" keys, which are those that are in
-// flight or have an unknown outcome (redis/entries.h). Everything else requires a search:
+// flight, have an unknown outcome or need review (redis/entries.h). Everything else requires a search:
 //   * A key's id does not reveal its hash tag, so find() tries each tag.
 //   * A listing by the client's key scans one master. A listing of open keys scans their sets, and any other
 //     listing scans each master. A SCAN can miss the keys of a slot that moves meanwhile.
@@ -51,8 +51,8 @@ class RedisSearch {
     // cursor is invalid, or if the cluster's masters have changed.
     void list(const KeyQuery& query, const Listed& done);
 
-    // Counts the keys with an unknown outcome; `done` gets nullopt after a failure. A long count continues in
-    // the background, and `done` then gets the previous result.
+    // Counts the keys that have an unknown outcome or need review; `done` gets nullopt after a failure. A
+    // long count continues in the background, and `done` then gets the previous result.
     void count_unknown(Counted done);
 
   private:

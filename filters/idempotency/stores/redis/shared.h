@@ -6,6 +6,7 @@
 #include <memory>
 #include <mutex>
 #include <string>
+#include <utility>
 
 #include "filters/idempotency/stores/redis/error.h"
 #include "filters/idempotency/stores/redis/master.h"
@@ -14,8 +15,9 @@
 
 namespace outrider::idempotency {
 
-// Says what the store's marker has shown (redis/format.h). Only kCurrent allows claims.
-enum class RedisFormat : std::uint8_t { kUnread, kCurrent, kOther };
+// Says what the store's marker has shown (redis/format.h). Only kCurrent allows claims. kRefused means that
+// there is no marker, and that the server's settings forbid writing one.
+enum class RedisFormat : std::uint8_t { kUnread, kCurrent, kOther, kRefused };
 
 class RedisShared : public SharedCounts {
   public:
@@ -34,6 +36,18 @@ class RedisShared : public SharedCounts {
         return log;
     }
 
+    // Returns the sentence that explains RedisFormat::kRefused.
+    std::string refusal() const {
+        const std::lock_guard lock(mutex_);
+        return refusal_;
+    }
+
+    // Replaces that sentence, and returns true if it has changed.
+    bool set_refusal(const std::string& sentence) {
+        const std::lock_guard lock(mutex_);
+        return std::exchange(refusal_, sentence) != sentence;
+    }
+
     const config::StoreSettings settings;
     RedisMaster master;
 
@@ -44,7 +58,8 @@ class RedisShared : public SharedCounts {
     IdentityWatch identity{settings.name};
 
   private:
-    std::mutex mutex_;
+    mutable std::mutex mutex_;
+    std::string refusal_;
     std::map<std::string, std::weak_ptr<RedisErrorLog>> node_logs_;
 };
 

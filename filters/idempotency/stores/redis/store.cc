@@ -13,6 +13,7 @@
 #include "filters/idempotency/stores/redis/backend.h"
 #include "filters/idempotency/stores/redis/format.h"
 #include "filters/idempotency/stores/redis/info.h"
+#include "filters/idempotency/stores/redis/old_keys.h"
 #include "filters/idempotency/stores/redis/search.h"
 #include "filters/idempotency/stores/redis/sentinels.h"
 #include "filters/idempotency/stores/shared/client.h"
@@ -47,7 +48,8 @@ class RedisStore final : public Store, private RedisRouter::Listener {
           shared_(std::make_shared<RedisShared>(settings)),
           metrics_(metrics),
           router_(main, *shared_, *this),
-          search_(main, router_) {
+          search_(main, router_),
+          old_keys_(main, router_, search_, *shared_) {
         require(settings.kind == config::StoreKind::kRedis, "a Redis store needs settings of kind redis");
         if (!settings.ca.empty()) {
             roots_.emplace(main, "store " + settings.name);
@@ -70,8 +72,8 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     bool has_tried_connecting(unsigned clients) const override { return shared_->tried >= clients; }
     std::optional<StartProblem> start_problem() const override {
         if (shared_->format == RedisFormat::kCurrent) return std::nullopt;
-        if (shared_->format == RedisFormat::kOther)
-            return StartProblem{.sentence = other_format_problem(router_.names()), .refused = true};
+        if (std::string problem = redis_format_problem(router_.names(), *shared_); !problem.empty())
+            return StartProblem{.sentence = std::move(problem), .refused = true};
         return StartProblem{.sentence = router_.problem(router_.shards().front()),
                             .refused = router_.refused()};
     }
@@ -164,7 +166,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
 
     void on_links_changed() override { main_.schedule(pending_timer_, Duration(0)); }
     void on_master_up() override {
-        check_redis_format(main_, router_, *shared_, [] {});
+        check_redis_format(main_, router_, *shared_, [this] { old_keys_.start(); });
     }
 
     void count_error() const {
@@ -207,6 +209,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     MemberTimer<&RedisStore::start_pending> pending_timer_{*this};
     RedisRouter router_;
     RedisSearch search_;
+    RedisOldKeys old_keys_;
     CallbackScope posted_;
 };
 
@@ -258,8 +261,7 @@ void RedisStore::finish_status(StoreStatus& status) const {
     for (const std::uint16_t slot : router_.shards()) {
         if (status.problem.empty()) status.problem = router_.problem(slot);
     }
-    if (status.problem.empty() && shared_->format == RedisFormat::kOther)
-        status.problem = other_format_problem(router_.names());
+    if (status.problem.empty()) status.problem = redis_format_problem(router_.names(), *shared_);
     if (status.problem.empty() && router_.has_slots_without_master())
         status.problem = "some slots of the cluster have no master: run `redis-cli --cluster check`";
 

@@ -8,9 +8,9 @@
 //   * appendfsync decides what is on disk: everything ("always"), all but the last second ("everysec"), or
 //     the last snapshot (no AOF). A killed and restarted Redis may have lost claims in flight.
 //   * Every maxmemory-policy except noeviction evicts keys.
-// The store's status reports these risks (redis/info.h), and also reports a store that has come back empty
-// (redis/format.h). If you cannot accept that, use kind = "log" and one sidecar per service, or make the
-// service idempotent.
+// The store's status reports these risks (redis/info.h), and also reports a store that has come back empty. A
+// new store is refused on a server that evicts keys or has no AOF (redis/format.h). If you cannot accept
+// that, use kind = "log" and one sidecar per service, or make the service idempotent.
 #pragma once
 
 #include <memory>

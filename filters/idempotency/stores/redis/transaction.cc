@@ -4,6 +4,8 @@
 #include <cstring>
 #include <utility>
 
+#include "base/contains.h"
+
 namespace outrider::idempotency {
 namespace {
 
@@ -24,6 +26,12 @@ std::string redis_life_until(Instant expiry) {
     return std::to_string(std::max<std::int64_t>(life.count(), 1));
 }
 
+// Returns the offset of the last byte that a script compares.
+const std::string& redis_last_compared() {
+    static const std::string text = std::to_string(kRedisRecordBytes - 1);
+    return text;
+}
+
 // Translates a result other than Forward. SharedClient decides whether a duplicate waits.
 ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const KeyState& key) {
     if (const auto* replay = std::get_if<Replay>(&result)) return *replay;
@@ -39,13 +47,31 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
     return InFlight{.lease_left = changes_at - kRedisNow, .key = id};
 }
 
-// Returns true if `key` has an unfinished claim for another operation, which was made before `request` was
-// granted the key `age` ago. That grant shows that the earlier claim had ended without an effect, and that
-// Redis has lost its end too. `age` counts from before the grant, so a later claim never looks earlier.
+// Returns true if `key` has an unfinished claim that `request` corrects, and that was made before `request`
+// was granted the key `age` ago. That grant shows that the earlier claim had ended without an effect, and
+// that Redis has lost its end too. `age` counts from before the grant, so a later claim never looks earlier.
 bool is_superseded(const KeyState& key, const KeyedRequest& request, Duration age) {
     const KeyPhase phase = phase_at(key, kRedisNow);
-    return (phase == KeyPhase::kInFlight || phase == KeyPhase::kUnknown) &&
-           key.operation != request.operation && key.claimed < kRedisNow - age;
+    const bool unfinished = phase == KeyPhase::kInFlight || phase == KeyPhase::kUnknown;
+    if (!unfinished || key.claimed >= kRedisNow - age) return false;
+
+    // The rules accept a request after a rejection only if it is a correction.
+    KeyState rejected = key;
+    rejected.phase = KeyPhase::kDone;
+    rejected.rejected = true;
+    return would_forward(rejected, {.request = request, .token = {}, .now = kRedisNow}, {});
+}
+
+// A webhook's label has no digest of its headers. If its event's id is a UUID, its key would look like one of
+// an earlier release, and the search for those would never end (redis/old_keys.h). So it gets a constant
+// digest.
+RedisTransaction::Input marked_as_new(RedisTransaction::Input input) {
+    KeyedRequest& request = input.claim.request;
+    if (!request.exclusive_template.empty() || !is_random_uuid(request.label.key)) return input;
+    RequestName name = parse_request_name(request.label.request);
+    if (name.headers.empty()) name.headers = "0";
+    request.label.request = to_text(name);
+    return input;
 }
 
 }  // namespace
@@ -61,7 +87,7 @@ RedisTransaction::Input RedisTransaction::resolution_of(const PeekedKey& key, co
 
 RedisTransaction::RedisTransaction(const RedisNames& names, Input input)
     : names_(names),
-      input_(std::move(input)),
+      input_(marked_as_new(std::move(input))),
       tag_(redis_tag(input_.claim.request.label.key)),
       age_(input_.age) {}
 
@@ -75,8 +101,10 @@ RedisRequest RedisTransaction::begin() {
     std::string claimed = encode_redis_key(key_);
     if (std::holds_alternative<Claiming>(input_.intent)) {
         outcome_.emplace(ClaimReply(Claimed{.generation = kFirstExecution}));
+        const std::array names{names_.open_set(tag_), name_of(kKey), name_of(kOperation),
+                               is_exclusive() ? name_of(kUuid) : "", is_exclusive() ? name_of(kOldKeys) : ""};
         RedisRequest request =
-            script_request(RedisScript::kClaim, {names_.open_set(tag_), name_of(kKey), name_of(kOperation)},
+            script_request(RedisScript::kClaim, {names.begin(), std::ranges::find(names, "")},
                            {claimed, id, redis_life_until(key_.ttl_end)});
         request.needs_replicas = true;
         return request;
@@ -90,13 +118,14 @@ RedisRequest RedisTransaction::begin() {
     claimed.resize(kRedisRecordBytes);
     entries_[kKey].found = std::move(claimed);
     entries_[kOperation].found = id;
+    if (is_exclusive()) entries_[kUuid].found = id;
     expiry_ = key_.ttl_end;
     // Every report changes a claim in flight, so the decision is always a swap.
     return std::get<RedisRequest>(decide());
 }
 
 RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Duration elapsed) {
-    if (outcome_ && reports_write(reply)) return std::move(*outcome_);
+    if (outcome_ && (reports_write(reply) || marks_for_review_)) return std::move(*outcome_);
 
     ++replies_;
     if (replies_ == kTransactionRepliesMax) return Error{"a key changed during each attempt to write it"};
@@ -105,21 +134,24 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
     if (!take_entries(reply)) return Error{std::string(kRedisNotUnderstood)};
     age_ = input_.age + elapsed;
 
-    // The operation's entry may name another key, under which the same request was sent with other
-    // credentials (rules/rules.h). The script could not read that other key, because a script can access only
-    // the entries that are passed to it. So read again, this time including the other key.
-    const KeyPhase phase = phase_at(key_, kRedisNow);
-    const bool may_take_operation = phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown ||
-                                    key_.rejected || is_superseded(key_, input_.claim.request, age_);
-    if (may_take_operation && named_holder() != holder_id_) return read();
-    return decide();
+    // The entries may name other keys, under which the same request was sent with other credentials
+    // (rules/rules.h). The script could not read those keys, because a script can access only the entries
+    // that are passed to it. So read again, this time including them. A refused claim does not even return
+    // the entries of a UUID, which keeps replays cheap.
+    if (!needs_holders()) return decide();
+    const bool has_all_entries = !outcome_ || !is_exclusive();
+    if (has_all_entries && std::ranges::equal(named_holders(), holders_, {}, {}, &Holder::id))
+        return decide();
+    return read();
 }
 
 std::string RedisTransaction::name_of(Role role) const {
     if (role == kOperation && end_user()) return names_.end_user(*end_user());
     if (role == kOperation) return names_.operation(tag_, operation());
     if (role == kVoid) return names_.void_claim(tag_, input_.claim.token);
-    return names_.key({.tag = tag_, .id = role == kKey ? input_.claim.request.key : *holder_id_});
+    if (role == kUuid) return names_.uuid(tag_, input_.claim.request);
+    if (role == kOldKeys) return names_.old_keys(tag_, input_.claim.request.label);
+    return names_.key({.tag = tag_, .id = input_.claim.request.key});
 }
 
 RedisRequest RedisTransaction::claim_content() {
@@ -129,69 +161,96 @@ RedisRequest RedisTransaction::claim_content() {
     RedisRequest request = script_request(
         RedisScript::kClaimContent, {names_.open_set(tag_), name_of(kKey), name_of(kOperation)},
         {encode_redis_key(key_), claim_reference(), redis_life_until(key_.ttl_end), entries_[kKey].found,
-         std::to_string(kRedisRecordBytes - 1)});
+         redis_last_compared()});
     request.needs_replicas = true;
     return request;
 }
 
 RedisRequest RedisTransaction::read() {
     outcome_.reset();
-    holder_id_ = named_holder();
-    std::vector<std::string> names{name_of(kKey), name_of(kOperation), name_of(kVoid)};
-    if (holder_id_) names.push_back(name_of(kHolder));
+    std::vector<std::string> names;
+    for (std::size_t role = kKey; role <= last_role(); ++role)
+        names.push_back(name_of(static_cast<Role>(role)));
+
+    holders_.clear();
+    for (const Digest& id : named_holders()) {
+        holders_.push_back({.id = id});
+        names.push_back(names_.key({.tag = tag_, .id = id}));
+    }
     return script_request(RedisScript::kRead, {names.begin(), names.end()}, {});
 }
 
 bool RedisTransaction::take_entries(const redisReply& reply) {
     const auto found = elements_of(reply);
-    const Role last_read = holder_id_ ? kHolder : kVoid;
     // With outcome_ set, the reply is from a refused claim, which returns only the first two entries.
-    const std::size_t last = outcome_ ? kOperation : last_read;
+    const std::size_t roles = (outcome_ ? kOperation : last_role()) + 1U;
     // Each entry has two elements: its value and its remaining life.
-    if (found.size() != 2 * (last + 1)) return false;
+    if (found.size() != 2 * (roles + holders_.size())) return false;
 
+    const auto beginning = [&](std::size_t i) { return text_of(*found[2 * i]).substr(0, kRedisRecordBytes); };
+    const auto decode = [&](std::size_t i) { return decode_redis_key(*found[2 * i], *found[2 * i + 1]); };
     entries_.fill(Entry{});
-    for (std::size_t role = kKey; role <= last; ++role)
-        entries_[role].found = text_of(*found[2 * role]).substr(0, kRedisRecordBytes);
+    for (std::size_t role = kKey; role < roles; ++role)
+        entries_[role].found = beginning(role);
+    for (std::size_t i = 0; i < holders_.size(); ++i) {
+        std::optional<KeyState> holder = decode(roles + i);
+        if (!holder) return false;
+        holders_[i].found = beginning(roles + i);
+        holders_[i].state = std::move(*holder);
+    }
 
-    const auto decode = [&](std::size_t role) {
-        return decode_redis_key(*found[2 * role], *found[2 * role + 1]);
-    };
     std::optional<KeyState> key = decode(kKey);
-    std::optional<KeyState> holder = last == kHolder ? decode(kHolder) : KeyState{};
-    if (!key || !holder) return false;
-
+    if (!key) return false;
     key_ = std::move(*key);
-    holder_ = std::move(*holder);
     expiry_ = key_.ttl_end;
     return true;
 }
 
 RedisRequest RedisTransaction::swap(Outcome outcome) {
-    static const std::string last_compared = std::to_string(kRedisRecordBytes - 1);
-    const bool closed = key_is_absent() || key_.phase == KeyPhase::kDone;
+    const bool closed = key_is_absent() || (key_.phase == KeyPhase::kDone && !needs_review(key_));
     std::string_view becomes = closed ? "closed" : "open";
     if (std::holds_alternative<Claiming>(input_.intent)) becomes = "claimed";
 
     // The script compares the entries up to `last`. Recording the response of an existing claim depends only
     // on the key's own entry.
-    Role last = holder_id_ ? kHolder : kVoid;
+    Role last = last_role();
     if (key_.phase == KeyPhase::kDone && expiry_ && entries_[kVoid].value.empty()) last = kKey;
     if (end_user()) last = entries_[kOperation].action == "compare" ? kKey : kOperation;
 
     const std::string open_set = names_.open_set(tag_);
     std::array<std::string, kRoles> names;
     std::vector<std::string_view> keys{open_set};
-    std::vector<std::string_view> arguments{becomes, last_compared};
+    std::vector<std::string_view> arguments{becomes, redis_last_compared()};
     for (std::size_t role = kKey; role <= last; ++role) {
         const Entry& entry = entries_[role];
         names[role] = name_of(static_cast<Role>(role));
         keys.emplace_back(names[role]);
         arguments.insert(arguments.end(), {entry.found, entry.action, entry.value});
     }
+
+    std::vector<std::string> holder_names;
+    if (last == last_role()) {
+        for (const Holder& holder : holders_) {
+            holder_names.push_back(names_.key({.tag = tag_, .id = holder.id}));
+            arguments.insert(arguments.end(), {holder.found, "compare", ""});
+        }
+    }
+    keys.insert(keys.end(), holder_names.begin(), holder_names.end());
+
     RedisRequest request = script_request(RedisScript::kSwap, keys, arguments);
     outcome_ = std::move(outcome);
     return request;
+}
+
+RedisTransaction::Step RedisTransaction::refuse(const ClaimResult& result, const Digest& id,
+                                                const std::string& found, KeyState& key) {
+    ClaimReply reply = reply_to_duplicate(result, id, key);
+    if (phase_at(key, kRedisNow) != KeyPhase::kDone || !note_blocked_retry(key)) return reply;
+
+    outcome_.emplace(std::move(reply));
+    marks_for_review_ = true;
+    return script_request(RedisScript::kSwap, {names_.open_set(tag_), names_.key({.tag = tag_, .id = id})},
+                          {"open", redis_last_compared(), found, "update", encode_redis_key(key)});
 }
 
 // ---- Decisions --------------------------------------------------------------------------------------------
@@ -224,16 +283,19 @@ RedisTransaction::Step RedisTransaction::claim() {
     }
 
     const bool forwards = would_forward(key_, claim_request, policy);
-    if (forwards && operation_is_held())
-        return reply_to_duplicate(result_for_held_operation(*holder_id_, holder_, claim_request, policy),
-                                  *holder_id_, holder_);
+    for (Holder& holder : holders_) {
+        if (!forwards || !(holds_our_operation(holder) || holds_uuid_of(holder.state, request, kRedisNow)))
+            continue;
+        return refuse(result_for_held_operation(holder.id, holder.state, claim_request, policy), holder.id,
+                      holder.found, holder.state);
+    }
 
     // Start a new key, or a corrected request that replaces a rejection, at the first generation.
     // claimed_key() would mistake any later generation for a re-execution.
     if (key_is_absent() || (forwards && key_.rejected)) key_ = KeyState{};
     const ClaimRequestStep step =
         idempotency::claim(key_, claim_request, policy, Generation{key_.owner.generation.value + 1});
-    if (step.write == Write::kNothing) return reply_to_duplicate(step.result, request.key, key_);
+    if (step.write == Write::kNothing) return refuse(step.result, request.key, entries_[kKey].found, key_);
 
     expiry_.reset();
     return write_key(
@@ -310,22 +372,43 @@ Owner RedisTransaction::owner() const {
     return {.token = input_.claim.token, .generation = key_.owner.generation};
 }
 
-// A token's decimal text is shorter than a key's id, so named_holder() never mistakes the token for a key.
+// A token's decimal text is shorter than a key's id, so named_holders() never mistakes the token for a key.
 std::string RedisTransaction::claim_reference() const {
     if (end_user()) return std::to_string(input_.claim.token.value);
     return std::string(input_.claim.request.key.raw());
 }
 
-std::optional<Digest> RedisTransaction::named_holder() const {
-    const std::string& named = entries_[kOperation].found;
-    if (named.size() != Digest::kSize || named == input_.claim.request.key.raw()) return std::nullopt;
-    Digest id;
-    std::memcpy(id.bytes.data(), named.data(), Digest::kSize);
-    return id;
+bool RedisTransaction::needs_holders() const {
+    const auto& [request, policy, token] = input_.claim;
+    if (std::holds_alternative<Claiming>(input_.intent))
+        return would_forward(key_, {.request = request, .token = token, .now = kRedisNow}, policy);
+    return key_is_absent() || key_.rejected || is_superseded(key_, request, age_);
 }
 
-bool RedisTransaction::operation_is_held() const {
-    return holder_.holds_operation() && !holder_.expired(kRedisNow) && holder_.operation == operation();
+std::vector<Digest> RedisTransaction::named_holders() const {
+    std::vector<Digest> ids;
+    for (const Role role : {kOperation, kUuid, kOldKeys}) {
+        std::string_view named = entries_[role].found;
+        for (; named.size() >= Digest::kSize; named.remove_prefix(Digest::kSize)) {
+            Digest id;
+            std::memcpy(id.bytes.data(), named.data(), Digest::kSize);
+            if (id != input_.claim.request.key && !contains(ids, id)) ids.push_back(id);
+        }
+    }
+    return ids;
+}
+
+bool RedisTransaction::holds_our_operation(const Holder& holder) const {
+    const KeyState& key = holder.state;
+    return key.holds_operation() && !key.expired(kRedisNow) && key.operation == operation();
+}
+
+bool RedisTransaction::is_held(Role role) const {
+    return std::ranges::any_of(holders_, [&](const Holder& holder) {
+        if (holder.id.raw() != entries_[role].found) return false;
+        return role == kUuid ? holds_uuid_of(holder.state, input_.claim.request, kRedisNow)
+                             : holds_our_operation(holder);
+    });
 }
 
 void RedisTransaction::restore(Instant KeyState::* limit) {
@@ -348,19 +431,39 @@ void RedisTransaction::write(Role role, std::string value, Instant expiry) {
     entries_[role].value = std::move(value);
 }
 
+void RedisTransaction::write_uuid() {
+    const std::string id = claim_reference();
+    if (!is_held(kUuid)) {
+        write(kUuid, id, key_.ttl_end);
+        return;
+    }
+
+    // Another key has taken the UUID while this claim was lost. If that key lets go of it, this one must
+    // still be found.
+    const std::string& listed = entries_[kOldKeys].found;
+    if (listed.size() >= kRedisOldKeysMax * Digest::kSize || listed.find(id) != std::string::npos) return;
+    Instant expiry = key_.ttl_end;
+    for (const Holder& holder : holders_)
+        expiry = std::max(expiry, holder.state.ttl_end);
+    write(kOldKeys, listed + id, expiry);
+}
+
 RedisRequest RedisTransaction::write_key(Outcome outcome) {
     const std::string id = claim_reference();
     if (key_.phase == KeyPhase::kAbsent) {
         entries_[kKey].action = "delete";
-        if (entries_[kOperation].found == id) entries_[kOperation].action = "delete";
+        for (const Role role : {kOperation, kUuid}) {
+            if (entries_[role].found == id) entries_[role].action = "delete";
+        }
     } else {
         write(kKey, encode_redis_key(key_), key_.ttl_end);
         if (expiry_ == key_.ttl_end) entries_[kKey].action = "update";
         // With content-based deduplication, rewrite the user's entry if it still names this claim, so that it
         // expires with the key. Otherwise, write the operation's entry only for a new or restored claim.
         const bool writes_operation =
-            end_user() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
+            end_user() ? entries_[kOperation].found == id : !expiry_ && !is_held(kOperation);
         if (writes_operation) write(kOperation, id, key_.ttl_end);
+        if (is_exclusive() && !expiry_) write_uuid();
     }
 
     RedisRequest request = swap(std::move(outcome));

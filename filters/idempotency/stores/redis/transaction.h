@@ -10,12 +10,15 @@
 // the entry keeps its expiry. Redis counts a new claim from its swap, while the owner counts from before the
 // first command. So the owner stops before Redis admits another owner.
 //
+// A claim that a stored 5xx blocks also marks that key for review. The claim's outcome does not depend on
+// that swap, which is tried only once. If it fails, the next retry tries again.
+//
 // The token alone identifies an owner. A generation counts the executions of one request.
 //
 // Unlike a local store, Redis can lose a claim whose owner is still alive. If the key is absent, or has only
 // another claim's rejection, the owner's next renewal, completion or abort restores the claim. The same
-// holds if the key has an earlier, unfinished claim for another operation, unless the completion is a
-// rejection. A claim that was removed on purpose is "void", and only a completion can restore it. With
+// holds if the key has an earlier, unfinished claim that the owner's request corrects, unless the completion
+// is a rejection. A claim that was removed on purpose is "void", and only a completion can restore it. With
 // content-based deduplication, a claim is never restored, because its sender may have sent another write
 // meanwhile.
 #pragma once
@@ -24,6 +27,7 @@
 #include <optional>
 #include <string>
 #include <variant>
+#include <vector>
 
 #include "filters/idempotency/stores/redis/entries.h"
 #include "filters/idempotency/stores/shared/backend.h"
@@ -67,11 +71,14 @@ class RedisTransaction {
     // Returns an Error if the reply is malformed, or if too many swaps have failed.
     Step on_reply(const redisReply& reply, Duration elapsed);
 
+    // Returns the outcome that holds although the last request has failed, or nullopt if there is none.
+    std::optional<Outcome> on_failure() const { return marks_for_review_ ? outcome_ : std::nullopt; }
+
   private:
     // Numbers the entries that a transaction may touch. kOperation is the entry of the operation, or of the
-    // user for content-based deduplication. kVoid says that this claim is void. kHolder is another key that
-    // holds the operation.
-    enum Role : std::uint8_t { kKey, kOperation, kVoid, kHolder, kRoles };
+    // user for content-based deduplication. kVoid says that this claim is void. Only an exclusive key has the
+    // last two entries.
+    enum Role : std::uint8_t { kKey, kOperation, kVoid, kUuid, kOldKeys, kRoles };
 
     // Holds one entry's arguments for RedisScript::kSwap: the beginning that was read, what to do, and the
     // new value.
@@ -81,6 +88,15 @@ class RedisTransaction {
         std::string value{};
     };
 
+    // Another key that an entry names, and that may hold the request's operation or UUID.
+    struct Holder {
+        Digest id;
+        std::string found{};  // as in Entry
+        KeyState state{};
+    };
+
+    bool is_exclusive() const { return !input_.claim.request.exclusive_template.empty(); }
+    Role last_role() const { return is_exclusive() ? kOldKeys : kVoid; }
     std::string name_of(Role role) const;
 
     // Claims a content-based key. The script expects the record that was last read, or no record before the
@@ -95,6 +111,10 @@ class RedisTransaction {
     // Returns the request that applies entries_.
     // If that request succeeds, the transaction ends with `outcome`.
     RedisRequest swap(Outcome outcome);
+
+    // Ends a claim that the key `id` blocks, after marking that key for review if the rules say so. `found`
+    // is the beginning of that key's entry.
+    Step refuse(const ClaimResult& result, const Digest& id, const std::string& found, KeyState& key);
 
     Step decide();
     Step claim();
@@ -115,11 +135,18 @@ class RedisTransaction {
     std::string claim_reference() const;
     bool key_is_absent() const { return phase_at(key_, kRedisNow) == KeyPhase::kAbsent; }
 
-    // Returns the key that the entry kOperation names, or nullopt if it names no other key than ours.
-    std::optional<Digest> named_holder() const;
+    // Returns true if the decision may claim or restore the key, and so depends on the holders.
+    bool needs_holders() const;
 
-    // Returns true if holder_ still holds this request's operation, which forbids a claim.
-    bool operation_is_held() const;
+    // Returns the other keys that the entries name. The holder of the operation comes first.
+    std::vector<Digest> named_holders() const;
+
+    // Returns true if `holder` still holds this request's operation, which forbids a claim.
+    bool holds_our_operation(const Holder& holder) const;
+
+    // Returns true if the entry kOperation or kUuid names another key, which still holds what the entry
+    // stands for.
+    bool is_held(Role role) const;
 
     // Restores a lost claim in key_, if the key is free. `limit` selects the claim's time after which that is
     // too late.
@@ -128,8 +155,11 @@ class RedisTransaction {
     // Plans to set an entry with the next swap.
     void write(Role role, std::string value, Instant expiry);
 
-    // Returns the swap that stores key_, or deletes an absent key_, and that updates the
-    // entry kOperation to match.
+    // Plans the write by which a new or restored claim holds its UUID.
+    void write_uuid();
+
+    // Returns the swap that stores key_, or deletes an absent key_, and that updates the entries kOperation
+    // and kUuid to match.
     RedisRequest write_key(Outcome outcome);
 
     const RedisNames names_;
@@ -144,6 +174,9 @@ class RedisTransaction {
     // This is the outcome if the outstanding write succeeds. It is unset during a read.
     std::optional<Outcome> outcome_;
 
+    // This is true if the outstanding write only marks a key for review.
+    bool marks_for_review_ = false;
+
     std::array<Entry, kRoles> entries_;
     KeyState key_;
 
@@ -151,9 +184,8 @@ class RedisTransaction {
     // restores one.
     std::optional<Instant> expiry_;
 
-    // These are the id and the state of the key with the role kHolder, if one was read.
-    std::optional<Digest> holder_id_;
-    KeyState holder_;
+    // The last read has included these keys.
+    std::vector<Holder> holders_;
 };
 
 }  // namespace outrider::idempotency

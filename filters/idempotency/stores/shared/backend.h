@@ -66,7 +66,7 @@ struct InFlight {
     // The key may change without a report after this time. Zero means that the time is not known.
     Duration lease_left{};
 
-    // The request waits for this key: its own, or another key that holds its operation.
+    // The request waits for this key: its own, or another key that holds its operation or its UUID.
     Digest key;
 
     // This is true if a content-based key is not in flight, but merely locked by another transaction.
@@ -162,7 +162,7 @@ class Backend {
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
     // A completion for a claim that the server has lost is stored if the key is absent or has only another
     // claim's rejection, except under kExactlyOnce and for a content-based key. Unless it is a rejection, it
-    // also replaces an earlier, unfinished claim for another operation.
+    // also replaces an earlier, unfinished claim that its request corrects.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
     // Records that `end_user`, a sender under content-based deduplication, sent a write that claims no key;

@@ -2,7 +2,7 @@
 // notification, so a duplicate polls: it sends its claim again.
 //
 // Each key in flight has one queue. That key may differ from a waiter's own key, if both have the same
-// operation (rules/rules.h).
+// operation or the same UUID (rules/rules.h).
 //
 // The first waiter polls for the whole queue, and its result also applies to the others. If the poll claims
 // the key, the first waiter becomes the owner, and the others keep waiting. A queue polls

@@ -25,5 +25,15 @@ TEST(StoredFormats, AKeyKeepsItsRedisTag) {
     EXPECT_EQ(redis_tag("k-1"), 0x7c3U);
 }
 
+// Each name ends with the base64url of the SHA-256 of "POST /pay SCOPE", cut to 11 characters.
+TEST(StoredFormats, AUuidKeepsItsRedisEntries) {
+    const RedisNames names{.prefix = "outrider:"};
+    KeyedRequest request;
+    request.exclusive_template = "template";
+    request.label = {"route", "key", "id HTTP;h=aa POST /pay shop"};
+    EXPECT_EQ(names.uuid(0x7c3, request), "outrider:v3:{7c3}u:VdUt-Hu-4PO");
+    EXPECT_EQ(names.old_keys(0x7c3, request.label), "outrider:v3:{7c3}w:tLrpXVVq-no");
+}
+
 }  // namespace
 }  // namespace outrider::idempotency::stored_formats_test

@@ -89,10 +89,26 @@ TEST(RedisInfo, NamesEachRiskUnlessTheLossIsAccepted) {
     EXPECT_EQ(risks(""), 1u);
 }
 
+TEST(RedisInfo, RefusesASetupOnlyForSettingsThatAreKnownToLoseKeys) {
+    const auto refusal = [](const std::string& fields) {
+        return redis_setup_refusal(read_redis_info("# Server\r\n" + fields));
+    };
+    EXPECT_EQ(refusal("maxmemory_policy:noeviction\r\naof_enabled:1\r\n"), "");
+    EXPECT_EQ(refusal("maxmemory_policy:noeviction\r\n"), "");
+    EXPECT_EQ(refusal(""), "");
+    EXPECT_NE(refusal("aof_enabled:0\r\n").find("`--appendonly yes --appendfsync always`"),
+              std::string::npos);
+    EXPECT_NE(refusal("maxmemory_policy:volatile-lru\r\n").find("`--maxmemory-policy noeviction`"),
+              std::string::npos);
+}
+
 TEST(RedisInfo, GivesTheStoreItsMemoryAndItsRisks) {
     const RedisServer server({"--maxmemory", "50000000"});
     LoopRun run;
-    const auto store = make_redis_store(settings_for(server), run.loop(), {});
+    config::StoreSettings settings = settings_for(server);
+    const Worker sets_up_the_store(settings);
+    settings.accept_loss = false;
+    const auto store = make_redis_store(settings, run.loop(), {});
     std::optional<StoreStatus> status;
     run.in_event([&] { store->status([&](StoreStatus said) { status = std::move(said); }); });
     ASSERT_TRUE(run.until([&] { return status.has_value(); }));

@@ -190,6 +190,52 @@ TEST(RedisFailures, ARetryDoesNotInvalidateTheReportThatRestoresItsKey) {
     EXPECT_NE(retry.as<Replay>(), nullptr);
 }
 
+TEST(RedisFailures, AChangedRetryDoesNotOvertakeTheReportThatRestoresItsUuid) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, retry;
+    worker.asked_request(first, UuidOrder{"alice"}.request());
+    server.ask({"FLUSHALL"});
+    worker.run.in_event([&] {
+        worker.client->settle(first, digest("alice"), first.owner(), completed_with("kept"));
+        worker.client->claim(retry, UuidOrder{"bob", "changed"}.request(), {}, worker.run.loop().now());
+    });
+    ASSERT_TRUE(worker.run.until([&] { return retry.results == 1; }));
+    EXPECT_NE(retry.as<OtherCredentials>(), nullptr);
+}
+
+TEST(RedisFailures, AStoreIsNotSetUpOnAServerThatLosesKeys) {
+    const LogText log;
+    const RedisServer server({"--appendonly", "yes", "--maxmemory-policy", "volatile-lru"});
+    config::StoreSettings settings = settings_for(server);
+    settings.accept_loss = false;
+    Worker worker(settings, /*wait=*/false);
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->format == RedisFormat::kRefused; }));
+    TestCall refused, accepted;
+    EXPECT_NE(worker.asked(refused, "k").as<StoreFailed>(), nullptr);
+    EXPECT_EQ(server.ask({"DBSIZE"}), "0");
+    EXPECT_EQ(log.count("refuses to set up a key store"), 1u) << log.text();
+
+    server.ask({"CONFIG", "SET", "maxmemory-policy", "noeviction"});
+    EXPECT_NE(worker.asked(accepted, "k").as<Forward>(), nullptr);
+}
+
+TEST(RedisFailures, AStoreThatHasWorkedIsNotRefusedWhenItsServerComesBackEmpty) {
+    const LogText log;
+    RedisServer server;
+    config::StoreSettings settings = settings_for(server);
+    static_cast<void>(Worker(settings));
+    settings.accept_loss = false;
+    Worker worker(settings);
+    server.kill();
+    ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready(); }));
+    server.start();
+    ASSERT_TRUE(worker.run.until([&] { return worker.client->ready(); }));
+    TestCall call;
+    EXPECT_NE(worker.asked(call, "k").as<Forward>(), nullptr);
+    EXPECT_EQ(log.count("emptied or replaced"), 1u) << log.text();
+}
+
 // Keeps the server paused from before `send` runs until a command has timed out. The connection stays open,
 // so Redis then executes whatever was sent in reaction to the timeout.
 void time_out_once(RedisServer& server, LoopRun& run, const std::function<void()>& send) {
@@ -377,7 +423,10 @@ TEST(RedisFailures, FullRedisIsAFullStoreUntilMemoryIsFreed) {
 TEST(RedisFailures, EvictionIsWarnedOfOnce) {
     const LogText log;
     const RedisServer server({"--maxmemory-policy", "allkeys-lru"});
-    const auto shared = std::make_shared<RedisShared>(settings_for(server));
+    config::StoreSettings settings = settings_for(server);
+    const Worker sets_up_the_store(settings);
+    settings.accept_loss = false;
+    const auto shared = std::make_shared<RedisShared>(settings);
     const Worker one(shared);
     const Worker two(shared);
     EXPECT_EQ(log.count("may evict keys (maxmemory-policy is allkeys-lru)"), 1u) << log.text();

@@ -32,6 +32,46 @@ inline KeyedRequest request_of(const std::string& key, const std::string& finger
     return {digest(key), digest(fingerprint), digest(name), {}, {"payments", name, "id of " + key}};
 }
 
+inline constexpr std::string_view kOrderUuid = "8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b42";
+
+// Describes a request with the key kOrderUuid. Each `caller` has other credentials.
+struct UuidOrder {
+    std::string caller;
+    std::string body = "as first encoded";
+    std::string path = "/orders";
+    std::string partition{};
+    std::string headers = "aa";
+    std::string sender{};
+
+    KeyedRequest request() const {
+        const Digest shared = digest(std::string(kOrderUuid));
+        const Digest fingerprint = digest(path + body);
+        const RequestName name{
+            .id = "id", .method = "POST", .path = path, .headers = headers, .sender = sender};
+        return {.key = digest(caller),
+                .fingerprint = fingerprint,
+                .operation = operation_digest(shared, fingerprint, partition),
+                .exclusive_template = operation_template(shared, partition),
+                .label = {"payments", std::string(kOrderUuid), to_text(name)}};
+    }
+
+    // Returns the request without all that 1.0.0-rc.1 does not know, as it also is for a webhook.
+    KeyedRequest plain_request() const {
+        KeyedRequest plain = request();
+        plain.exclusive_template.clear();
+        plain.label.request = to_text({.id = "id", .method = "POST", .path = path});
+        return plain;
+    }
+
+    // Returns the key's entry as 1.0.0-rc.1 leaves it after a response.
+    std::string old_entry() const {
+        KeyState key;
+        claim(key, {.request = plain_request(), .token = {1}}, {}, Generation{1});
+        completed(key, key.owner, {.status = 201, .response = nullptr}, {});
+        return encode_redis_key(key);
+    }
+};
+
 inline std::string name_in_redis(const std::string& key) {
     return RedisNames{.prefix = "outrider:"}.key(
         {.tag = redis_tag(request_of(key).label.key), .id = digest(key)});
@@ -82,6 +122,7 @@ inline config::StoreSettings settings_for(const RedisServer& server) {
     settings.name = "orders";
     settings.kind = config::StoreKind::kRedis;
     settings.url.hosts = {server.address()};
+    settings.accept_loss = true;
 
     // Long timeouts keep a machine stall from failing a test. The timeout tests set their own values.
     settings.connect_timeout = 5s;
@@ -127,6 +168,17 @@ class Worker {
     TestCall& asked(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
                     const std::string& fingerprint = "f") {
         claim(call, key, policy, fingerprint);
+        EXPECT_TRUE(run.until([&] { return call.results == 1; }));
+        return call;
+    }
+
+    void claim_request(TestCall& call, const KeyedRequest& request) {
+        run.in_event([&] { client->claim(call, request, {}, run.loop().now()); });
+    }
+
+    // Calls claim_request(), and waits for the result of the claim.
+    TestCall& asked_request(TestCall& call, const KeyedRequest& request) {
+        claim_request(call, request);
         EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call;
     }

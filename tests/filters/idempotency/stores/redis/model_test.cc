@@ -1,13 +1,13 @@
-// Compares the Redis transactions with rules/table.cc. Random operations on a few keys, under a test clock,
-// must give the same results and leave the same state in both. The table never restores a claim, so restoring
-// has separate tests.
+// Compares the Redis transactions with rules/rules.h, as applied to keys in an array. Random operations on a
+// few keys, under a test clock, must give the same results and leave the same state in both. The array never
+// loses a claim, so restoring has separate tests.
 #include <map>
 #include <set>
 
 #include <hiredis/hiredis.h>
 
 #include "base/random.h"
-#include "filters/idempotency/rules/table.h"
+#include "filters/idempotency/stores/redis/old_keys.h"
 #include "tests/base/draw.h"
 #include "tests/filters/idempotency/stores/redis/fixture.h"
 
@@ -100,6 +100,12 @@ class Scripts {
         return finish<Resolved>(Running(RedisTransaction::resolution_of(peek(key), resolution)));
     }
 
+    // Does for one key what a pass of RedisOldKeys does, and returns true if that has added the key.
+    bool add_old_key(const RedisKey& key) {
+        const auto request = add_old_key_request(kNames, peek(key).view, {micros_at(now_)});
+        return request && reports_write(*ask(*request));
+    }
+
   private:
     std::unique_ptr<redisContext, void (*)(redisContext*)> context_;
     Instant now_{};
@@ -107,9 +113,9 @@ class Scripts {
 
 constexpr std::size_t kReplies = std::variant_size_v<ClaimReply>;
 using Seen = std::map<std::string, std::uint64_t>;  // by outcome
-// These are the replies to claims but the failure, to reports, to renewals and to resolutions, and the claim
-// of a correction.
-constexpr std::size_t kOutcomes = (kReplies - 1) + 5 + 2 + 4 + 1;
+// These are the replies to claims but the failure, to reports, to renewals and to resolutions, and the
+// outcomes that are counted by name.
+constexpr std::size_t kOutcomes = (kReplies - 1) + 5 + 2 + 4 + 7;
 
 class Comparison {
   public:
@@ -140,28 +146,81 @@ class Comparison {
   private:
     struct Granted {
         Claim claim;
-        Owner owner;            // in the table
+        Owner owner;            // in keys_
         Generation generation;  // in Redis
         Instant sent;
     };
 
     void count(const std::string& command, std::size_t outcome) { ++seen[command + std::to_string(outcome)]; }
-    // A UUID must make no difference, because Redis has no exactly-once routes.
+
+    // The keys with the same client's key stand for several credentials.
     static std::string client_key_of(std::size_t key) {
-        return key / 2 == 0 ? "order-0" : "8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b42";
+        return std::string(key < 2 ? "order-0" : kOrderUuid);
     }
     static Digest digest_of(std::size_t key) { return digest(std::to_string(key)); }
     static RedisKey place_of(std::size_t key) {
         return {.tag = redis_tag(client_key_of(key)), .id = digest_of(key)};
     }
 
+    KeyedRequest draw_request(std::size_t number) {
+        const auto usually = [&](std::string_view usual, std::string_view rare, std::uint64_t one_in) {
+            return random_.below(one_in) == 0 ? rare : usual;
+        };
+        const std::string client_key = client_key_of(number);
+        const bool exclusive = is_random_uuid(client_key);
+        const std::string id = std::to_string(random_.next());
+        const RequestName name{.id = id,
+                               .method = "POST",
+                               .path = usually("/orders", "/refunds", 16),
+                               .headers = usually(usually("aa", "bb", 4), "", 8),
+                               .sender = exclusive ? "" : usually(usually("cc", "dd", 4), "", 8)};
+        const Digest fingerprint = digest(std::string(name.path).append(usually("same", "other", 4)));
+        const std::string_view partition = usually("same", "other", 16);
+        return {.key = digest_of(number),
+                .fingerprint = fingerprint,
+                .operation = operation_digest(digest(client_key), fingerprint, partition),
+                .exclusive_template = exclusive ? operation_template(digest(client_key), partition) : "",
+                .label = {"route", client_key, to_text(name)}};
+    }
+
+    // Returns the other key that keeps the request from claiming its own, or else `number`.
+    std::size_t holder_for(std::size_t number, const KeyedRequest& request) {
+        for (std::size_t i = 0; i < keys_.size(); ++i) {
+            const KeyState& key = keys_[i];
+            if (i != number && key.holds_operation() && !key.expired(now_) &&
+                key.operation == request.operation)
+                return i;
+        }
+        for (std::size_t i = 0; i < keys_.size(); ++i) {
+            if (i == number || !holds_uuid_of(keys_[i], request, now_)) continue;
+            ++seen["held UUID"];
+            return i;
+        }
+        return number;
+    }
+
+    struct Arrival {
+        ClaimResult result;
+        std::size_t decisive = 0;  // the key that has decided
+    };
+
+    Arrival apply_rules(std::size_t number, const ClaimRequest& arrival, const IdempotencyPolicy& policy) {
+        KeyState& key = keys_[number];
+        const bool forwards = would_forward(key, arrival, policy);
+        const std::size_t holder = forwards ? holder_for(number, arrival.request) : number;
+        if (forwards && holder == number && phase_of(number) == KeyPhase::kDone)
+            ++seen[key.operation == arrival.request.operation ? "corrected headers" : "corrected request"];
+
+        const ClaimResult result =
+            holder == number ? claim(key, arrival, policy, Generation{++generations_}).result
+                             : result_for_held_operation(digest_of(holder), keys_[holder], arrival, policy);
+        if (holder == number && std::holds_alternative<OtherCredentials>(result)) ++seen["other sender"];
+        if (note_blocked_retry(keys_[holder])) ++seen[holder == number ? "own review" : "holder's review"];
+        return {result, holder};
+    }
+
     void arrives(std::size_t number) {
-        const std::string body = random_.below(4) == 0 ? "other" : "same";
-        // Two neighbouring keys stand for two credentials. Some requests name another partition.
-        const std::string partition = random_.below(16) == 0 ? "other" : "same";
-        KeyedRequest request{digest_of(number), digest(body),
-                             operation_digest(digest_of(number / 2), digest(body), partition)};
-        request.label = {"route", client_key_of(number), std::to_string(random_.next())};
+        const KeyedRequest request = draw_request(number);
         const IdempotencyPolicy policy{
             .ttl = std::chrono::seconds(40),
             .attempt = std::chrono::seconds(random_.below(4) == 0 ? 60 : 20),
@@ -172,9 +231,7 @@ class Comparison {
                                         OnLostOwner::kDeduplicated}[random_.below(4)],
             .ttl_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
-        const bool rejected = phase_of(number) == KeyPhase::kDone && table_.find(request.key)->rejected;
-        const ClaimRequestEffects expected = table_.claim({request, token, now_, now_}, policy);
-        if (rejected && std::holds_alternative<Forward>(expected.result)) count("correction", 0);
+        const Arrival expected = apply_rules(number, {request, token, now_, now_}, policy);
         const ClaimReply got = redis_.claim({request, policy, token});
         count("claim", got.index());
         if (const auto* forward = std::get_if<Forward>(&expected.result)) {
@@ -187,8 +244,8 @@ class Comparison {
         } else if (std::holds_alternative<Wait>(expected.result)) {
             const auto* found = std::get_if<InFlight>(&got);
             ASSERT_NE(found, nullptr) << got.index();
-            ASSERT_EQ(found->key, expected.awaited);
-            const KeyState& awaited = *table_.find(expected.awaited);
+            ASSERT_EQ(found->key, digest_of(expected.decisive));
+            const KeyState& awaited = keys_[expected.decisive];
             const bool in_flight = phase_at(awaited, now_) == KeyPhase::kInFlight;
             ASSERT_EQ(found->lease_left, (in_flight ? awaited.lease_end : awaited.attempt_end) - now_);
         } else if (std::holds_alternative<Mismatch>(expected.result)) {
@@ -206,8 +263,11 @@ class Comparison {
             } else if (std::holds_alternative<Conflict>(expected.result)) {
                 ASSERT_EQ(std::get_if<Conflict>(&*result)->status,
                           std::get_if<Conflict>(&expected.result)->status);
+            } else {
+                ASSERT_EQ(std::get<OtherCredentials>(*result).holder, digest_of(expected.decisive));
             }
         }
+        if (expected.decisive != number) looks(expected.decisive);
     }
 
     // Usually returns the latest owner, which may already have reported, and sometimes an earlier one.
@@ -217,14 +277,13 @@ class Comparison {
         return random_.below(4) == 0 ? &owners[random_.below(owners.size())] : &owners.back();
     }
 
-    // The table never loses a claim, so use an age at which the scripts do not restore claims either.
+    // keys_ never loses a claim, so use an age at which the scripts do not restore claims either.
     static constexpr Duration kAge = std::chrono::hours(1);
 
     void renews(std::size_t number) {
         const Granted* const granted = pick_owner(number);
         if (granted == nullptr) return;
-        const bool expected =
-            table_.renewed(digest_of(number), granted->owner, granted->claim.policy.lease, now_);
+        const bool expected = renewed(keys_[number], granted->owner, granted->claim.policy.lease, now_);
         ASSERT_EQ(redis_.renew(granted->claim, kAge), expected);
         count("renew", expected);
     }
@@ -234,28 +293,28 @@ class Comparison {
         if (granted == nullptr) return;
         const Owner owner = granted->owner;
         // A young claim reports without a read.
-        const bool is_free =
-            phase_of(number) == KeyPhase::kAbsent || table_.find(digest_of(number))->rejected;
+        const bool is_free = phase_of(number) == KeyPhase::kAbsent || keys_[number].rejected;
         const bool true_age = !is_free && random_.below(4) != 0;
         const Duration age = true_age ? now_ - granted->sent : kAge;
         Generation generation = granted->generation;
         Report report;
-        OwnerEffects expected;
+        OwnerStep expected;
         enum Ending { kCompleted, kReleased, kAborted };
         const Ending ending = draw_case<Ending>(random_, {{kCompleted, 3}, {kReleased, 1}, {kAborted, 2}});
         if (ending == kCompleted) {
             Completed said = completed_with(
                 std::string(random_.below(3) == 0 ? 100 : 0, '\xfe') + "\0" + std::to_string(random_.next()),
-                random_.below(3) == 0 ? 503 : 200);
+                std::array<std::uint16_t, 5>{200, 200, 302, 503, 503}[random_.below(5)]);
             if (random_.below(3) == 0) said.completion.response = nullptr;
             said.completion.rejected = random_.below(3) == 0;
-            expected = table_.completed(digest_of(number), owner, said.completion, now_);
+            said.completion.grpc_server_error = said.completion.status == 200 && random_.below(4) == 0;
+            expected = completed(keys_[number], owner, said.completion, now_);
             report = std::move(said);
         } else if (ending == kReleased) {
-            expected = table_.released(digest_of(number), owner, now_);
+            expected = released(keys_[number], owner, now_);
             report = Released{};
         } else {
-            expected = table_.aborted(digest_of(number), owner, now_);
+            expected = aborted(keys_[number], owner, now_);
             report = Aborted{};
         }
         if (std::holds_alternative<Released>(report) && random_.below(2) == 0) generation = {};
@@ -272,26 +331,30 @@ class Comparison {
         count("settle", static_cast<std::size_t>(expected.settled));
     }
 
+    // Like an operator, this usually picks a key that needs review, if there is one.
     void resolves(std::size_t number) {
-        const Resolution::Outcome resolution = std::array{Resolution::kExecuted, Resolution::kNotExecuted,
-                                                          Resolution::kForceNotExecuted}[random_.below(3)];
-        const Resolved expected = table_.resolve(digest_of(number), resolution, now_).resolved;
+        for (std::size_t i = 0; i < keys_.size(); ++i) {
+            if (phase_of(i) == KeyPhase::kDone && needs_review(keys_[i]) && random_.below(4) != 0) number = i;
+        }
+        Resolution resolution = std::array{Resolution::kExecuted, Resolution::kNotExecuted,
+                                           Resolution::kForceNotExecuted}[random_.below(3)];
+        if (random_.below(4) == 0) resolution.completion = completed_with("given", 500).completion;
+        if (phase_of(number) == KeyPhase::kDone && needs_review(keys_[number])) ++seen["resolved review"];
+        const Resolved expected = resolve(keys_[number], resolution, now_);
         ASSERT_EQ(redis_.resolve(place_of(number), resolution), expected);
         count("resolve", static_cast<std::size_t>(expected));
+        looks(number);
     }
 
-    KeyPhase phase_of(std::size_t number) const {
-        const KeyState* const state = table_.find(digest_of(number));
-        return state != nullptr ? phase_at(*state, now_) : KeyPhase::kAbsent;
-    }
+    KeyPhase phase_of(std::size_t number) const { return phase_at(keys_[number], now_); }
 
     void looks(std::size_t number) {
         const KeyView view = redis_.peek(place_of(number)).view;
         ASSERT_EQ(view.phase, phase_of(number));
         if (view.phase == KeyPhase::kAbsent) return;
-        const KeyState& state = *table_.find(digest_of(number));
+        const KeyState& state = keys_[number];
         ASSERT_EQ(view.id, digest_of(number));
-        ASSERT_EQ(view.label, owners_[number].back().claim.request.label);
+        ASSERT_EQ(view.label, state.label.unpacked());
         ASSERT_EQ(view.generation, owners_[number].back().generation.value);
         ASSERT_EQ(view.claimed.unix_micros, micros_at(state.claimed));
         ASSERT_EQ(view.attempt_end.unix_micros, micros_at(state.attempt_end));
@@ -312,14 +375,15 @@ class Comparison {
             if (phase_of(i) == KeyPhase::kAbsent) continue;
             const RedisReply member =
                 redis_.ask(key_request({"SISMEMBER", kNames.open_set(0), kNames.key(place_of(i))}));
-            ASSERT_EQ(integer_of(*member) == 1, phase_of(i) != KeyPhase::kDone);
+            ASSERT_EQ(integer_of(*member) == 1, phase_of(i) != KeyPhase::kDone || needs_review(keys_[i]));
         }
     }
 
     Random random_;
     Scripts redis_;
     Instant now_{};
-    IdempotencyTable table_{{}, {}, 1};
+    std::uint64_t generations_ = 0;
+    std::array<KeyState, 4> keys_;
     std::array<std::vector<Granted>, 4> owners_;  // by key
 };
 
@@ -364,6 +428,179 @@ TEST(RedisModel, InterleavedClaimsOfOneOperationHaveOneWinner) {
         };
         ASSERT_EQ(std::ranges::count_if(claims, won), 1) << "round " << round;
     }
+}
+
+// The UUID's entry names a key that holds it no longer, so each claim has to read, decide and swap. One of
+// the claims corrects that key.
+TEST(RedisModel, InterleavedClaimsOfOneUuidHaveOneWinner) {
+    const RedisServer server;
+    Scripts redis(server);
+    Random random(1);
+    for (int round = 0; round < 200; ++round) {
+        const auto claim_of = [&](const std::string& caller, const std::string& body) {
+            const std::string name = std::to_string(round);
+            return Claim{UuidOrder{caller + name, body, "/" + name}.request(), {}, {random.next()}};
+        };
+        const Claim rejected = claim_of("alice", "typo");
+        redis.claim(rejected);
+        redis.settle({.claim = rejected,
+                      .intent = Report(Completed{{.status = 400, .response = {}, .rejected = true}})});
+        std::vector<Running> claims;
+        for (const char* caller : {"alice", "bob", "carol", "dave"})
+            claims.emplace_back(
+                Input{.claim = claim_of(caller, caller), .intent = RedisTransaction::Claiming{}});
+        while (!std::ranges::all_of(claims, &Running::finished)) {
+            Running& next = claims[random.below(claims.size())];
+            if (!next.finished()) redis.advance(next);
+        }
+        const auto won = [&](const Running& claim) {
+            return std::holds_alternative<Claimed>(redis.finish<ClaimReply>(claim));
+        };
+        ASSERT_EQ(std::ranges::count_if(claims, won), 1) << "round " << round;
+    }
+}
+
+class RedisUuids : public ::testing::Test {
+  protected:
+    static RedisKey place_of(const std::string& caller) {
+        return {.tag = redis_tag(kOrderUuid), .id = digest(caller)};
+    }
+    Claim claimed(const KeyedRequest& request) {
+        Claim claim{request, {}, {random.next()}};
+        EXPECT_TRUE(std::holds_alternative<Claimed>(redis.claim(claim)));
+        return claim;
+    }
+    Settled settle(const Claim& claim, const Report& report) {
+        return redis.settle({.claim = claim, .intent = report, .age = 1s});
+    }
+    void store_old_key(const UuidOrder& order, Duration ttl = 1h) {
+        redis.ask(script_request(RedisScript::kSwap, {kNames.open_set(0), kNames.key(place_of(order.caller))},
+                                 {"closed", "0", "", std::to_string(millis_of(ttl)), order.old_entry()}));
+    }
+    void lose_everything() {
+        server.ask({"EVAL", "redis.call('DEL', unpack(redis.call('KEYS', 'm:*')))", "0"});
+    }
+
+    // Returns the key that blocks a retry with new credentials and a new body, if any.
+    std::optional<Digest> holder(const std::string& partition = "") {
+        const std::string unique = std::to_string(random.next());
+        const ClaimReply reply =
+            redis.claim({UuidOrder{unique, unique, "/orders", partition}.request(), {}, {random.next()}});
+        if (const auto* found = std::get_if<InFlight>(&reply)) return found->key;
+        if (const auto* other = std::get_if<OtherCredentials>(&reply)) return other->holder;
+        EXPECT_TRUE(std::holds_alternative<Claimed>(reply));
+        return std::nullopt;
+    }
+
+    RedisServer server;
+    Scripts redis{server};
+    Random random{1};
+};
+
+TEST_F(RedisUuids, ARenewalAnAbortAndAResponseEachRestoreTheUuid) {
+    const Claim claim = claimed(UuidOrder{"alice"}.request());
+    lose_everything();
+    EXPECT_TRUE(redis.renew(claim, 7s));
+    EXPECT_EQ(holder(), digest("alice"));
+    for (const Report& report : {Report(Aborted{}), Report(completed_with("x"))}) {
+        lose_everything();
+        EXPECT_NE(settle(claim, report), Settled::kTooLate);
+        EXPECT_EQ(holder(), digest("alice"));
+    }
+}
+
+TEST_F(RedisUuids, ARestoredClaimLeavesTheUuidToItsNewHolder) {
+    const Claim claim = claimed(UuidOrder{"alice"}.request());
+    lose_everything();
+    claimed(UuidOrder{"bob", "changed"}.request());
+    EXPECT_TRUE(redis.renew(claim, 7s));
+    EXPECT_EQ(settle(claim, Released{}), Settled::kReleased);
+    EXPECT_EQ(holder(), digest("bob"));
+}
+
+TEST_F(RedisUuids, ARestoredKeyHoldsItsUuidAfterTheNewHolderIsGone) {
+    const Claim claim = claimed(UuidOrder{"alice"}.request());
+    lose_everything();
+    const Claim retry = claimed(UuidOrder{"bob", "changed"}.request());
+    EXPECT_EQ(settle(claim, completed_with("paid")), Settled::kRecorded);
+    EXPECT_EQ(settle(retry, Released{}), Settled::kReleased);
+    EXPECT_EQ(holder(), digest("alice"));
+}
+
+// Redis has lost a rejection, and the claim that has corrected a header. Only the first claim is left.
+TEST_F(RedisUuids, ALostCorrectionOfAHeaderReplacesTheRejectedClaim) {
+    claimed(UuidOrder{"alice"}.request());
+    redis.set_clock(Instant{} + 15s);
+    EXPECT_EQ(settle({UuidOrder{"alice"}.request(), {}, {1}}, completed_with("same")), Settled::kTooLate);
+    const Claim correction{UuidOrder{.caller = "alice", .headers = "bb"}.request(), {}, {2}};
+    EXPECT_EQ(settle(correction, completed_with("paid")), Settled::kRecorded);
+    EXPECT_EQ(std::get<Replay>(redis.claim({correction.request, {}, {3}})).response->body, "paid");
+    EXPECT_EQ(holder(), digest("alice"));
+}
+
+TEST_F(RedisUuids, AResentRejectionSparesTheCorrectionOfAHeader) {
+    const Report rejection = Completed{{.status = 412, .response = {}, .rejected = true}};
+    const Claim first = claimed(UuidOrder{"alice"}.request());
+    settle(first, rejection);
+    redis.set_clock(Instant{} + 1s);
+    const Claim correction = claimed(UuidOrder{.caller = "alice", .headers = "bb"}.request());
+    EXPECT_EQ(redis.settle({.claim = first, .intent = rejection, .age = 1s, .again = true}),
+              Settled::kTooLate);
+    EXPECT_EQ(redis.peek(place_of("alice")).state.owner.token, correction.token);
+}
+
+TEST_F(RedisUuids, ALateMarkForReviewDoesNotUndoAResolution) {
+    const Claim claim = claimed(UuidOrder{"alice"}.request());
+    settle(claim, completed_with("oops", 500));
+    Running late({.claim = {claim.request, {}, {1}}, .intent = RedisTransaction::Claiming{}});
+    redis.advance(late);
+    ASSERT_FALSE(late.finished());
+    EXPECT_EQ(holder(), digest("alice"));
+    ASSERT_EQ(redis.resolve(place_of("alice"), Resolution::kExecuted), Resolved::kResolved);
+    EXPECT_TRUE(std::holds_alternative<Replay>(redis.finish<ClaimReply>(late)));
+    EXPECT_FALSE(redis.peek(place_of("alice")).view.needs_review());
+}
+
+TEST_F(RedisUuids, AResentResponseKeepsItsKeyUnderReview) {
+    const Claim claim = claimed(UuidOrder{"alice"}.request());
+    const Report failure = completed_with("oops", 500);
+    settle(claim, failure);
+    EXPECT_EQ(holder(), digest("alice"));
+    EXPECT_EQ(redis.settle({.claim = claim, .intent = failure, .age = 1s, .again = true}),
+              Settled::kRecorded);
+    EXPECT_TRUE(redis.peek(place_of("alice")).view.needs_review());
+    EXPECT_EQ(server.ask({"SCARD", kNames.open_set(0)}), "1");
+}
+
+TEST_F(RedisUuids, AnOldKeyHoldsItsUuidOnlyForItsOwnScopeAndUntilItIsFreed) {
+    store_old_key({"alice"});
+    EXPECT_TRUE(redis.add_old_key(place_of("alice")));
+    EXPECT_FALSE(redis.add_old_key(place_of("alice")));
+    EXPECT_EQ(holder(), digest("alice"));
+    EXPECT_EQ(holder("another tenant"), std::nullopt);
+    ASSERT_EQ(redis.resolve(place_of("alice"), Resolution::kForceNotExecuted), Resolved::kResolved);
+    EXPECT_EQ(holder(), std::nullopt);
+}
+
+TEST_F(RedisUuids, OnlyAFewOldKeysOfOneUuidAreListedAndEachForItsWholeTtl) {
+    for (std::size_t i = 0; i <= kRedisOldKeysMax; ++i) {
+        const std::string tenant = std::to_string(i);
+        store_old_key({.caller = tenant, .partition = tenant}, i == 1 ? 3h : 1h);
+        EXPECT_EQ(redis.add_old_key(place_of(tenant)), i < kRedisOldKeysMax);
+    }
+    for (std::size_t i = 0; i < kRedisOldKeysMax; ++i)
+        EXPECT_EQ(holder(std::to_string(i)), digest(std::to_string(i)));
+    redis.set_clock(Instant{} + 3h - 1ms);
+    EXPECT_EQ(holder("1"), digest("1"));
+}
+
+TEST_F(RedisUuids, OtherKeysAreNotListedAsOld) {
+    claimed(UuidOrder{"alice"}.request());
+    EXPECT_FALSE(redis.add_old_key(place_of("alice")));
+    claimed(UuidOrder{"webhook", "event"}.plain_request());
+    EXPECT_FALSE(redis.add_old_key(place_of("webhook")));
+    claimed(request_of("k"));
+    EXPECT_FALSE(redis.add_old_key({.tag = redis_tag("k"), .id = digest("k")}));
 }
 
 // Sets up one claim whose owner's commands arrive late.

@@ -26,6 +26,7 @@ config::StoreSettings settings_of(std::vector<config::HostPort> sentinels, const
     settings.url.sentinel = true;
     settings.url.hosts = std::move(sentinels);
     settings.url.service = service;
+    settings.accept_loss = true;
     settings.operation_timeout = 2s;
     settings.connect_timeout = 500ms;
     return settings;

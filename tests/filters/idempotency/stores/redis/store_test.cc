@@ -169,6 +169,87 @@ TEST(RedisStore, DuplicatesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOper
     EXPECT_NE(waiting[3].as<OtherCredentials>(), nullptr);
 }
 
+TEST(RedisStore, WaitersWithTheSameKeyShareAResponseOnlyWithTheSameSender) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    const auto from = [](const std::string& sender) {
+        return UuidOrder{.caller = "k", .sender = sender}.request();
+    };
+    TestCall first;
+    worker.asked_request(first, from("a1"));
+    const std::array<std::string, 4> senders{"a1", "b2", "a1", "b2"};
+    std::array<TestCall, 4> waiting;
+    for (std::size_t i = 0; i < senders.size(); ++i) {
+        worker.claim_request(waiting[i], from(senders[i]));
+        ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == i + 1; }));
+    }
+    worker.settle(first, "k", completed_with("private"));
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 0; }));
+    for (std::size_t i = 0; i < senders.size(); ++i) {
+        EXPECT_EQ(waiting[i].as<Replay>() != nullptr, senders[i] == "a1") << i;
+        EXPECT_EQ(waiting[i].as<OtherCredentials>() != nullptr, senders[i] == "b2") << i;
+    }
+}
+
+TEST(RedisStore, AWaiterWithCorrectedHeadersIsExecutedAfterARejection) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, same, corrected;
+    worker.asked_request(first, UuidOrder{"k"}.request());
+    worker.claim_request(same, UuidOrder{"k"}.request());
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 1; }));
+    worker.claim_request(corrected, UuidOrder{.caller = "k", .headers = "bb"}.request());
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 2; }));
+    Completed rejection = completed_with("stale", 412);
+    rejection.completion.rejected = true;
+    worker.settle(first, "k", rejection);
+    ASSERT_TRUE(worker.run.until([&] { return corrected.results == 1; }));
+    EXPECT_NE(same.as<Replay>(), nullptr);
+    EXPECT_NE(corrected.as<Forward>(), nullptr);
+}
+
+TEST(RedisStore, ChangedRetriesWaitForWhicheverKeyHoldsTheirUuid) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, second, third;
+    worker.asked_request(first, UuidOrder{"alice"}.request());
+    worker.claim_request(second, UuidOrder{"bob", "2"}.request());
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 1; }));
+    worker.claim_request(third, UuidOrder{"carol", "3"}.request());
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 2; }));
+    worker.settle(first, "alice", completed_with("log in", 302));
+    ASSERT_TRUE(worker.run.until([&] { return second.results == 1; }));
+    worker.settle(second, "bob", completed_with("paid"));
+    ASSERT_TRUE(worker.run.until([&] { return third.results == 1; }));
+    ASSERT_NE(third.as<OtherCredentials>(), nullptr);
+    EXPECT_EQ(third.as<OtherCredentials>()->holder, digest("bob"));
+}
+
+TEST(RedisStore, AUuidTakesOneMoreCommandHoweverManyKeysShareIt) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    for (const std::string tenant : {"a", "b", "c"}) {
+        TestCall call;
+        server.ask({"CONFIG", "RESETSTAT"});
+        worker.asked_request(call, UuidOrder{.caller = tenant, .partition = tenant}.request());
+        worker.settle(call, tenant, completed_with("x"));
+        const std::string stats = server.ask({"INFO", "stats"});
+        EXPECT_NE(stats.find("total_commands_processed:11\r"), std::string::npos) << stats;
+    }
+}
+
+TEST(RedisStore, AReleaseDeletesTheEntryOfItsUuid) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall call;
+    const KeyedRequest request = UuidOrder{"k"}.request();
+    worker.asked_request(call, request);
+    EXPECT_GT(std::stol(server.ask({"PTTL", RedisNames{"outrider:"}.uuid(redis_tag(kOrderUuid), request)})),
+              0);
+    worker.settle(call, "k", Released{});
+    EXPECT_EQ(server.ask({"DBSIZE"}), "1");
+}
+
 TEST(RedisStore, AReleaseLeavesNothingButTheMarkerOfTheFormat) {
     const RedisServer server;
     Worker worker(settings_for(server));
