@@ -1,5 +1,5 @@
-"""Tests a sidecar's first contact with a Redis: one that would lose keys, and one that has keys from before an
-upgrade."""
+"""Tests a sidecar's first contact with a Redis: one that would lose keys, and one that has keys from before
+an upgrade."""
 import json
 import re
 import uuid
@@ -72,8 +72,8 @@ def test_one_master_that_would_lose_keys_is_enough_for_a_refusal(backend):
             assert paid(sidecar, "k").status == 200
 
 
-# Turns each key into one of 1.0.0-rc.1, whose label has no attributes and whose UUID has no entry. The sizes of
-# the label's parts begin at byte 122 of a record.
+# Turns each key into one of 1.0.0-rc.1, whose label has no attributes and whose UUID has no entry. The sizes
+# of the label's parts begin at byte 122 of a record.
 DOWNGRADE = """
 local value = redis.call('GET', KEYS[1])
 local route, key, request = struct.unpack('<I4I4I4', value, 122)

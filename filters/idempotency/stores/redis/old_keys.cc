@@ -41,7 +41,9 @@ std::optional<RedisRequest> add_old_key_request(const RedisNames& names, const K
 }
 
 void RedisOldKeys::start() {
-    if (!std::exchange(started_, true)) read_marker();
+    if (started_) return;
+    started_ = true;
+    read_marker();
 }
 
 void RedisOldKeys::read_marker() {
