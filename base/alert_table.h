@@ -72,7 +72,6 @@ inline constexpr AlertRow kRows[] = {
 
     {"key_outcomes_unknown",              kNone,       {},        kEndsIt,     kIfFailing},
     {"store_unavailable",                 kFailures,   {},        kEndsIt,     kIfLasting},
-    {"store_schema_outdated",             kNone,       {},        kEndsIt,     kNote},
     {"store_cleanup_failing",             kNone,       {},        kIgnored,    kIfFailing},
     {"store_may_lose_keys",               kNone,       {},        kEndsIt,     kNote},
     {"store_data_loss_suspected",         kDuplicates, {},        kEndsIt,     kFinding},

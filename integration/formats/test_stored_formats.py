@@ -34,7 +34,7 @@ from harness.control.service import Service, SigningKey, says
 from harness.idempotency import postgres
 from harness.idempotency.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post,
                                        post_as, problem_of, sidecar_with, state_of, store_page)
-from harness.sidecar import wait_until
+from harness.sidecar import Sidecar, wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
 HERE = pathlib.Path(__file__).parent
@@ -95,23 +95,28 @@ def assert_is_receipt(response):
     assert (response.status, response.one("location"), response.body) == (201, b"/payments/1", RECEIPT)
 
 
-@pytest.mark.parametrize("stored, alert",
-                         [("0.4", "store_unavailable keys"), ("0.5", "store_schema_outdated keys")],
-                         indirect=["stored"])
-def test_an_earlier_schema_serves_keys_with_an_alert_until_it_is_replaced(stored, alert):
-    def alerts():
-        return {one["id"]: one for one in sidecar.json("/overview")["alerts"]}
+def test_an_earlier_schema_is_refused_and_left_untouched_until_it_is_upgraded(stored):
+    def alert():
+        alerts = sidecar.json("/overview")["alerts"]
+        return "".join(str(one) for one in alerts if one["id"] == "store_unavailable keys")
+
+    def rows():
+        return store.postgres.sql("SELECT * FROM outrider.keys ORDER BY id")
 
     with StoreKind("postgres") as store, endpoints(status(200)) as (app,):
         store.postgres.sql("DROP SCHEMA outrider CASCADE;" + (stored / "postgres").read_text())
-        with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            wait_until(lambda: "`outrider schema postgres`" in str(alerts().get(alert)), interval=0.1)
+        before = rows()
+        with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
+            wait_until(lambda: "upgrade it with `outrider schema postgres" in alert(), interval=0.1)
+            assert [post_as(sidecar, key).status for key in ("done", "new")] == [503, 503]
+            assert sidecar.admin("/ready").status == 503
+            store.postgres.sql(postgres.SCHEMA.read_text())
+            wait_until(lambda: sidecar.admin("/ready").status == 200 and not alert(), interval=0.1)
+            assert rows() == before
             assert_is_receipt(post_as(sidecar, "done"))
             assert (post_as(sidecar, "new").status, post_as(sidecar, "new").status,
                     heads(app)) == (200, 200, 1)
-            store.postgres.apply_schema()
-            wait_until(lambda: alert not in alerts(), interval=0.1)
-            assert store_page(sidecar)["ok"] and store_page(sidecar)["identity"]
+            assert store_page(sidecar)["identity"]
 
 
 @pytest.mark.parametrize("kind", STORES)

@@ -87,11 +87,13 @@ def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
         stack.callback(ended.set)
         clients = [pool.submit(pay_twice_each, number) for number in range(CLIENTS)]
         await_payments()
-        # Upgrade Outrider while the schema is still old. Then upgrade the schema, roll Outrider back, and
-        # upgrade Outrider again.
-        replace_with(PROGRAM)
+        # Upgrade the schema under the running sidecars. Then upgrade Outrider, roll it back, and upgrade it
+        # again.
         if store.postgres:
             store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))
+            await_payments()
+            assert store_page(replicas[0])["ok"]
+        replace_with(PROGRAM)
         replace_with(PREVIOUS)
         replace_with(PROGRAM)
         ended.set()

@@ -1,22 +1,19 @@
 """Tests the SQL of the PostgreSQL store on a real server, without a sidecar: its rules, locks and grants."""
 import concurrent.futures
 import contextlib
-import pathlib
 import random
-import tarfile
 
 import psycopg2
 import pytest
 
 from harness.clock import DEADLINE
 from harness.idempotency.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, TTL, Key,
-                                            assert_one_booking_each, count_unknown, listed)
-from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
+                                            assert_one_booking_each, count_reviews, count_unknown, listed)
+from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, dump_of, query
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
-with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.4.tar.gz") as archive:
-    DUMP_OF_0_4 = archive.extractfile("./postgres").read().decode() + "RESET ALL;"
+DUMP_OF_0_4 = dump_of("0.4") + "RESET ALL;"
 
 
 @pytest.fixture(scope="module")
@@ -347,6 +344,145 @@ def test_a_lost_claim_spares_a_later_one(sidecar, owner, later, misleading):
     assert successor.claim().result == "in_flight"
 
 
+# ---- header digests ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("on_unknown", ["reject", "reexecute", "deduplicated"])
+@pytest.mark.parametrize("report", [("completed", 201, b"head", b"body"), ("completed", 200), ("aborted",)])
+def test_another_sender_waits_and_is_then_refused(sidecar, later, on_unknown, report):
+    ann = Key(sidecar, on_unknown, protocol="HTTP;h=01;s=aa")
+    bob = ann.but(protocol="HTTP;h=02;s=bb")
+    claim = ann.claim()
+    assert bob.claim().result == "in_flight"
+    ann.settle(claim, *report)
+    later(ATTEMPT)
+    refused = bob.claim()
+    assert (refused.result, refused.cause, refused.body) == ("other_credentials", ann.id.hex(), None)
+    assert bob.but(request="pay 2").claim().result == "mismatch"
+
+
+@pytest.mark.parametrize("first, retry, after_success, after_rejection", [
+    ("HTTP;h=01;s=aa", "HTTP;h=01;s=aa", "replay", "replay"),
+    ("HTTP;h=01;s=aa", "HTTP;h=02;s=aa", "replay", "claimed"),
+    ("gRPC;s=aa", "gRPC;s=bb", "other_credentials", "claimed"),
+    ("HTTP;h=01", "HTTP;h=02", "replay", "claimed"),
+    ("HTTP", "HTTP;h=01;s=aa", "replay", "replay"),
+    ("HTTP;h=01;s=aa", "HTTP", "replay", "replay")])
+def test_only_digests_that_both_requests_have_are_compared(sidecar, first, retry, after_success,
+                                                           after_rejection):
+    for status, result in (201, after_success), (400, after_rejection):
+        key = Key(sidecar, protocol=first, target=f"POST /pay;h={status};s={status};r=needed")
+        key.complete(key.claim(), status)
+        assert key.but(protocol=retry).claim().result == result
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+def test_a_corrected_header_is_executed_once(sidecar, exclusive):
+    stale = Key(sidecar, exclusive=exclusive, protocol="HTTP;h=01")
+    stale.complete(stale.claim(), 400)
+    corrected = stale.but(protocol="HTTP;h=02")
+    claim = corrected.claim()
+    assert (claim.result, claim.reexecution, stale.claim().result) == ("claimed", False, "in_flight")
+    corrected.complete(claim)
+    assert result_and(stale, "status") == result_and(corrected, "status") == ("replay", 201)
+
+
+@pytest.mark.parametrize("kept", ["claim", "rejection"])
+def test_the_response_of_a_lost_header_correction_is_restored(sidecar, lose_correction, kept):
+    stale = Key(sidecar, protocol="HTTP;h=01")
+    first, corrected = stale.claim(), stale.but(protocol="HTTP;h=02")
+    if kept == "rejection":
+        stale.complete(first, 400)
+    assert corrected.complete(lose_correction(corrected), age=1) == "stored"
+    assert stale.complete(first, 400, age=100) == "lost"
+    assert result_and(corrected, "status") == ("replay", 201)
+
+
+@pytest.mark.parametrize("protocol, status", [("gRPC", 0), ("gRPC;h=01;s=aa", 0), ("HTTP;h=01;s=aa", 201)])
+def test_a_mark_stores_its_response_except_for_grpc(sidecar, app, protocol, status):
+    key = Key(sidecar, "fence", protocol=protocol)
+    book(app)
+    query(app, "SELECT outrider.mark(%s, 201, 'receipt')", key.claim().fence)
+    app.commit()
+    assert key.view().status == status
+
+
+# ---- reviews -----------------------------------------------------------------------------------------------
+
+
+def blocked(sidecar):
+    """Returns a key whose 500 has been replayed."""
+    key = Key(sidecar)
+    key.complete(key.claim(), 500)
+    assert result_and(key, "status") == ("replay", 500)
+    return key
+
+
+@pytest.mark.parametrize("change, result", [
+    ({}, "replay"), ({"request": "pay 2"}, "mismatch"), ({"protocol": "HTTP;s=bb"}, "other_credentials"),
+    ({"caller": "bob"}, "other_credentials"), ({"caller": "bob", "request": "pay 2"}, "other_credentials")],
+    ids=str)
+def test_a_5xx_needs_review_once_it_has_blocked_a_retry(sidecar, change, result):
+    key = Key(sidecar, exclusive=True, protocol="HTTP;h=01;s=aa", target="POST /caf\u00e9\\1")
+    key.complete(key.claim(), 500)
+    assert (count_reviews(sidecar), key.resolve(False)) == (0, "not_unknown")
+    assert [key.but(**change).claim().result for _ in range(2)] == [result] * 2
+    assert key.view().request_id == key.but(protocol="HTTP;h=01;s=aa;r=needed").label[2]
+    assert (count_reviews(sidecar), count_unknown(sidecar), listed(sidecar, "unknown")) == (1, 0, [])
+    assert listed(sidecar, "unresolved") == listed(sidecar, "unresolved", key.name) == [key.id]
+    assert listed(sidecar, "done") == [key.id]
+
+
+@pytest.mark.parametrize("protocol, status, reviews", [
+    ("HTTP", 499, 0), ("gRPC", 200, 0), ("gRPC;r=retry", 200, 1)])
+def test_another_status_needs_review_only_as_a_grpc_server_error(sidecar, protocol, status, reviews):
+    key = Key(sidecar, protocol=protocol[:4])
+    key.but(protocol=protocol).complete(key.claim(), status)
+    assert (key.claim().result, count_reviews(sidecar)) == ("replay", reviews)
+
+
+def test_a_5xx_that_was_committed_with_a_mark_needs_no_review(sidecar, app):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    book(app)
+    query(app, "SELECT outrider.mark(%s, 500, 'booked, but no receipt')", claim.fence)
+    app.commit()
+    key.complete(claim, 500)
+    assert (result_and(key, "status"), count_reviews(sidecar)) == (("replay", 500), 0)
+
+
+def test_a_review_releases_a_key_or_ends_for_good(sidecar, owner):
+    freed, confirmed, replaced, supplied = keys = [blocked(sidecar) for _ in range(4)]
+    unknown = Key(sidecar)
+    unknown.claim(lease=0)
+    assert listed(sidecar, "unresolved") == sorted(key.id for key in (*keys, unknown))
+    assert freed.resolve(False) == confirmed.resolve(True) == "resolved"
+    for key, status in (replaced, 201), (supplied, 502), (unknown, 503):
+        assert key.call("resolve_with", key.id, status, b"head", b"body") == [("resolved",)]
+    assert freed.claim().result == "claimed"
+    assert [key.claim().status for key in (confirmed, replaced, supplied, unknown)] == [500, 201, 502, 503]
+    assert (listed(sidecar, "unresolved"), confirmed.resolve(False)) == ([], "not_unknown")
+    assert not query(owner, "SELECT FROM outrider.reviews WHERE id = ANY (%s)", [key.id for key in keys])
+
+
+@pytest.mark.parametrize("obstacle", ["SELECT outrider.try_lock(%s)", "a full disk"])
+def test_a_replay_succeeds_if_its_key_cannot_be_listed_for_review(server, sidecar, owner, obstacle):
+    key = Key(sidecar)
+    key.complete(key.claim(), 500)
+    with contextlib.ExitStack() as stack:
+        if obstacle == "a full disk":
+            query(owner, "CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql "
+                         "AS 'BEGIN RAISE disk_full; END';"
+                         "CREATE TRIGGER fill BEFORE INSERT ON outrider.reviews EXECUTE FUNCTION fill()")
+            stack.callback(query, owner, "DROP FUNCTION fill CASCADE")
+        else:
+            rival = stack.enter_context(contextlib.closing(server.connect(autocommit=False)))
+            stack.callback(rival.rollback)
+            query(rival, obstacle, key.id)
+        assert (result_and(key, "status"), count_reviews(sidecar)) == (("replay", 500), 0)
+    assert (result_and(key, "status"), count_reviews(sidecar)) == (("replay", 500), 1)
+
+
 # ---- exactly-once ------------------------------------------------------------------------------------------
 
 
@@ -570,9 +706,9 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
 # ---- exclusive keys ----------------------------------------------------------------------------------------
 
 
-def exclusive_pair(sidecar):
+def exclusive_pair(sidecar, on_unknown="fence"):
     """Returns a request with a UUID, and a retry whose credentials and body have both changed."""
-    key = Key(sidecar, "fence", exclusive=True)
+    key = Key(sidecar, on_unknown, exclusive=True)
     return key, key.but(caller="new token", request="pay 1 again")
 
 
@@ -608,24 +744,62 @@ def test_a_changed_retry_runs_only_if_the_first_cannot_commit(sidecar, app, late
 
 
 @pytest.mark.parametrize("change", [{"target": "POST /refund"}, {"target": "PATCH /pay"}, {"scope": "other"},
-                                    {"partition": "other"}, {"exclusive": False}, {"on_unknown": "reject"}],
-                         ids=str)
-def test_an_exclusive_key_does_not_block_a_separate_operation(sidecar, change):
-    key, changed = (one.but(partition="first") for one in exclusive_pair(sidecar))
+                                    {"partition": "other"}, {"exclusive": False}], ids=str)
+@pytest.mark.parametrize("on_unknown", ["fence", "reject"])
+def test_an_exclusive_key_does_not_block_a_separate_operation(sidecar, change, on_unknown):
+    key, changed = (one.but(partition="first") for one in exclusive_pair(sidecar, on_unknown))
     key.claim()
     assert changed.but(caller="bob", **change).claim().result == "claimed"
     assert changed.but(request="pay 2").claim().result == "in_flight"
 
 
-def test_a_key_that_an_earlier_release_has_claimed_blocks_a_changed_retry(sidecar):
+@pytest.mark.parametrize("on_unknown", ["reject", "reexecute", "release", "deduplicated"])
+@pytest.mark.parametrize("status, result", [
+    (201, "other_credentials"), (500, "other_credentials"), (None, "other_credentials"), (402, "claimed"),
+    (302, "claimed")])
+def test_a_changed_retry_on_any_route_runs_only_after_a_rejection_or_a_redirect(sidecar, on_unknown, status,
+                                                                                result):
+    key, changed = exclusive_pair(sidecar, on_unknown)
+    claim = key.claim()
+    assert changed.claim().result == "in_flight"
+    if status:
+        key.complete(claim, status)
+    else:
+        key.settle(claim, "aborted")
+    assert result_and(changed, "cause") == (result, None if result == "claimed" else key.id.hex())
+
+
+def test_a_redirect_with_a_mark_holds_its_uuid(sidecar, app):
     key, changed = exclusive_pair(sidecar)
+    claim = key.claim()
+    mark(app, claim)
+    assert key.complete(claim, 303) == "stored"
+    assert changed.claim().result == "other_credentials"
+
+
+def test_the_template_of_an_earlier_claim_in_the_batch_blocks_no_other_key(server, sidecar):
+    key, changed = exclusive_pair(sidecar, "reject")
+    key.claim()
+    elsewhere = changed.but(scope="webhooks")
+    with contextlib.closing(server.connect("sidecar", autocommit=False)) as batch:
+        assert key.but(connection=batch).claim().result == "in_flight"
+        (row,) = elsewhere.but(connection=batch).call("claim", elsewhere.id, *elsewhere.identity, 0,
+                                                      *elsewhere.label, "reject", 1, 1, 1, False)
+        assert row[0] == "claimed"
+
+
+@pytest.mark.parametrize("on_unknown", ["fence", "reject"])
+def test_a_key_that_an_earlier_release_has_claimed_blocks_a_changed_retry(sidecar, on_unknown):
+    key, changed = exclusive_pair(sidecar, on_unknown)
     key.but(exclusive=False).claim()
     assert changed.claim().result == "in_flight"
 
 
-@pytest.mark.parametrize("before", ["nothing", "rejected", "lapsed"])
-def test_a_changed_retry_does_not_pass_a_claim_in_an_open_batch(server, sidecar, before):
-    key, changed = exclusive_pair(sidecar)
+@pytest.mark.parametrize("on_unknown, before", [
+    ("fence", "nothing"), ("fence", "rejected"), ("fence", "lapsed"), ("reject", "nothing"),
+    ("reject", "rejected")])
+def test_a_changed_retry_does_not_pass_a_claim_in_an_open_batch(server, sidecar, on_unknown, before):
+    key, changed = exclusive_pair(sidecar, on_unknown)
     for one in key, changed:
         if before == "rejected":
             typo = one.but(request="typo")
@@ -710,8 +884,9 @@ def test_a_schema_of_0_4_keeps_its_keys_and_its_sidecars_get_the_new_functions(s
         assert key.claim().result == "replay"
         allowed = query(owner, "SELECT has_function_privilege('sidecar', oid, 'EXECUTE'), "
                                "has_function_privilege('app', oid, 'EXECUTE') "
-                               "FROM pg_proc WHERE proname IN ('identity', 'resolve_with', 'settle')")
-        assert allowed == [(True, False)] * 4
+                               "FROM pg_proc "
+                               "WHERE proname IN ('identity', 'resolve_with', 'settle', 'count_reviews')")
+        assert allowed == [(True, False)] * 5
 
 
 def test_schema_script_runs_no_code_of_another_role(server):
@@ -761,6 +936,8 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
         key.call("list", None, key.name, None, 2000)
         key.call("delete_expired", 1)
         count_unknown(session)
+        count_reviews(session)
+        key.but(on_unknown="reject", caller="eve", target="POST /refund").claim()
         (after,), = query(session, counter)
         query(session, "COMMIT")
         return after - before

@@ -5,18 +5,18 @@ test_postgres_store_slow.py has the faults that take seconds.
 """
 import concurrent.futures
 import contextlib
-import pathlib
-import tarfile
+import re
 import threading
 import uuid
 
 import pytest
 
 from harness.clock import DEADLINE
-from harness.idempotency.keyed import assert_replay, fresh_key, post, post_as, posted, problem_of, store_page
-from harness.idempotency.postgres import MISSING, PASSWORD, SCHEMA, PgBouncer, Postgres, query
-from harness.idempotency.postgres_store import (SESSIONS, assert_refuses, assert_works, post_all, rows_of,
-                                                sidecar_on)
+from harness.idempotency.keyed import (assert_replay, fresh_key, keyed_route, keys_command, post, post_as,
+                                       posted, problem_of, store_page)
+from harness.idempotency.postgres import MISSING, PASSWORD, SCHEMA, PgBouncer, Postgres, dump_of, query
+from harness.idempotency.postgres_store import (IS_CLAIM, SESSIONS, assert_refuses, assert_works, post_all,
+                                                rows_of, sidecar_on, store_problem)
 from harness.sidecar import wait_until
 from harness.traffic.resilience import Gate, echo, resets, status
 
@@ -58,7 +58,7 @@ def in_one_batch(server, sidecar, keys):
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
             stack.enter_context(posted(sidecar, fresh_key()))
-            waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'outrider.claim'"
+            waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND {IS_CLAIM}"
             wait_until(lambda: server.sql(waiting), DEADLINE, "the first batch")
             clients = [stack.enter_context(posted(sidecar, key, body=key.encode())) for key in keys]
             # The sidecar has one worker, so it has queued all those claims by the time it responds to this
@@ -157,9 +157,10 @@ def marks(server, then=echo):
     return script
 
 
-def install_schema_of(release, server):
-    with tarfile.open(pathlib.Path(__file__).parents[1] / f"formats/{release}.tar.gz") as archive:
-        server.sql("DROP SCHEMA outrider CASCADE;" + archive.extractfile("./postgres").read().decode())
+def earlier_claim(release):
+    """Returns SQL that replaces outrider.claim(), as a migration with the schema of that release does."""
+    definition = re.search(r"FUNCTION outrider\.claim\(.*?\$\$;", dump_of(release), re.S)[0]
+    return f"CREATE OR REPLACE {definition}"
 
 
 def note_level_of_report(server, key):
@@ -167,12 +168,9 @@ def note_level_of_report(server, key):
                           f"THEN {NOTE_COMMIT_LEVEL}; END IF", deferred=True)
 
 
-@pytest.mark.parametrize("old_schema, mark, level", [
-    (False, "on.response", "off"), (False, "off.response", "on"), (False, "local.response", "on"),
-    (False, "on.bare", "on"), (True, "on.response", "on")])
-def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_schema, mark, level):
-    if old_schema:
-        install_schema_of("0.5", server)
+@pytest.mark.parametrize("mark, level", [
+    ("on.response", "off"), ("off.response", "on"), ("local.response", "on"), ("on.bare", "on")])
+def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, mark, level):
     note_level_of_report(server, f"{mark}.a")
     with sidecar_on(server.url(), marks(server), {"on_unknown": "exactly-once"}) as sidecar:
         assert post(sidecar, f"{mark}.a").status == 200
@@ -197,7 +195,7 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
             # queue up in one batch. Its request reuses a key, so it adds no outcome of its own.
             stack.enter_context(posted(sidecar, "on.response.a", body=b"another"))
             wait_until(lambda: server.sql(f"SELECT 1 {SESSIONS} AND wait_event = 'relation' "
-                                          "AND query ~ 'outrider.(claim|renew)'"),
+                                          f"AND ({IS_CLAIM} OR query ~ 'outrider.renew')"),
                        DEADLINE, "the blocked batch")
             for number, gate in enumerate(gates.values(), 1):
                 gate.open()
@@ -209,7 +207,7 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
 def test_a_direct_connection_prepares_a_statement_once_and_again_after_its_session_was_reset(server):
     on_each_write(server, """
         INSERT INTO outrider.seen SELECT prepare_time, current_setting('statement_timeout')
-            FROM pg_prepared_statements WHERE statement ~ 'outrider.claim';
+            FROM pg_prepared_statements WHERE statement ~ '^SELECT result, generation';
         IF NEW.client_key = 'reset' AND NEW.state = 'done' THEN DEALLOCATE ALL; RESET ALL; END IF""")
     with sidecar_on(server.url(), store=ONE_BATCH_AT_A_TIME) as sidecar:
         assert [post(sidecar, key).status for key in ("a", "b", "reset", "c", "d", "e")] == [200] * 6
@@ -258,41 +256,82 @@ def test_a_change_of_the_claims_result_under_load_fails_no_payment(server, colum
         assert "SQLSTATE" not in sidecar.log(None)
 
 
-def test_an_upgrade_of_the_schema_under_load_fails_no_payment_and_takes_effect(server):
-    install_schema_of("0.5", server)
-    note_level_of_report(server, "on.response.last")
+def test_applying_the_schema_under_load_fails_no_payment(server):
     with sidecar_on(server.url(), marks(server), {"on_unknown": "exactly-once"}) as sidecar:
         statuses = statuses_around(lambda: server.sql(SCHEMA.read_text()), sidecar)
         assert statuses == [200] * len(sidecar.app.heads)
-        assert post(sidecar, "on.response.last").status == 200
         assert "SQLSTATE" not in sidecar.log(None)
-    assert server.sql("SELECT value FROM outrider.seen") == [("off",)], "only the new schema saves this flush"
 
 
 @pytest.mark.parametrize("pooled", [pytest.param(False, id="direct"),
                                     pytest.param(True, id="pgbouncer", marks=pytest.mark.needs("pgbouncer"))])
-def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(server, pooled):
-    def has_alert():
-        return b"the schema of an earlier release" in sidecar.admin("/overview").body
+def test_the_next_claim_notices_an_earlier_revision_and_reports_are_still_recorded(server, pooled):
+    gate = Gate(echo)
 
     def script(exchange):
-        status(400 if exchange.request.one("authorization") == b"Bearer typo" else 201)(exchange)
+        (gate if exchange.request.one("idempotency-key") == b"running" else echo)(exchange)
 
-    install_schema_of("0.9", server)
-    (old_claim,), = server.sql("SELECT pg_get_functiondef('outrider.claim'::regproc)")
-    rejected, executed = str(uuid.uuid4()), str(uuid.uuid4())
     with PgBouncer(server) if pooled else contextlib.nullcontext(server) as address, \
-            sidecar_on(address.url(), script, {"on_unknown": "exactly-once"}) as sidecar:
-        assert (post_as(sidecar, rejected, "typo").status, post_as(sidecar, executed).status) == (400, 201)
-        problem_of(post_as(sidecar, rejected, "typo", body=b"corrected"), 422, "reused")
-        wait_until(has_alert, DEADLINE, "the alert", 0.2)
+            sidecar_on(address.url(), script) as sidecar:
+        assert_works(sidecar, "done")
+        with posted(sidecar, "running") as running:
+            wait_until(lambda: gate.waiting, DEADLINE, "the request in flight")
+            server.sql(earlier_claim("1.0"))
+            for key in "new", "done":
+                assert_refuses(sidecar, "an earlier release; upgrade it with `outrider schema postgres", key)
+            gate.open()
+            assert running.response().status == 200
+        assert (rows_of(server, "new"), rows_of(server, "running")) == ([], [("done",)])
+        assert post(sidecar, "new").status == 503
         server.sql(SCHEMA.read_text())
-        assert post_as(sidecar, rejected, "typo", body=b"corrected").status == 400
-        problem_of(post_as(sidecar, executed, "new token", body=b"changed"), 409, "other-credentials")
-        wait_until(lambda: not has_alert(), DEADLINE, "the end of the alert", 0.2)
-        # An old replica's migration may apply its schema again, which leaves the newer functions in place.
-        server.sql(old_claim)
-        wait_until(has_alert, DEADLINE, "the alert's return", 0.2)
+        assert not store_problem(sidecar), "the problem ends without another request"
+        assert_works(sidecar, "new")
+
+
+def test_content_based_keys_refuse_an_earlier_revision(server):
+    def order():
+        return post(sidecar, target="/order", fields=[("Cookie", "session=ann")]).status
+
+    content = {"mode": "content", "cookies": ["session"], "ttl": "1h", "on_store_error": "reject"}
+    with sidecar_on(server.url(), routes=keyed_route("orders", content, match={"path": "/order"})) as sidecar:
+        assert (order(), order(), len(sidecar.app.heads)) == (200, 200, 1)
+        server.sql(earlier_claim("1.0"))
+        assert (order(), len(sidecar.app.heads)) == (503, 1)
+
+
+def test_an_idle_sidecar_reports_an_earlier_revision_and_accepts_a_later_one(server):
+    def apply_revision(number):
+        text, count = re.subn(r"(revision constant integer :=) \d+", rf"\1 {number}", SCHEMA.read_text())
+        assert count == 1
+        server.sql(text)
+
+    with sidecar_on(server.url()) as sidecar:
+        apply_revision(0)
+        assert "the schema of an earlier release" in store_problem(sidecar)
+        assert_refuses(sidecar, "the schema of an earlier release")
+        apply_revision(1000)
+        assert_works(sidecar)
+
+
+def test_a_uuid_is_executed_once_on_an_ordinary_route(server):
+    key = str(uuid.uuid4())
+    with sidecar_on(server.url()) as sidecar:
+        assert post_as(sidecar, key).status == 200
+        problem_of(post_as(sidecar, key, "new token", body=b"changed"), 409, "other-credentials")
+        assert len(sidecar.app.heads) == 1
+
+
+def test_a_500_that_has_blocked_a_retry_is_reported_until_it_is_resolved(server):
+    with sidecar_on(server.url(), status(500)) as sidecar:
+        first = post(sidecar, "order-1")
+        assert store_page(sidecar)["unknown"] == 0
+        assert_replay(post(sidecar, "order-1"), first)
+        assert store_page(sidecar)["unknown"] == 1
+        wait_until(lambda: "order-1" in str(sidecar.json("/overview")["alerts"]), DEADLINE, "the alert", 0.1)
+        ((key_id,),) = server.sql("SELECT encode(id, 'hex') FROM outrider.keys")
+        assert keys_command(sidecar, "resolve", key_id, "--not-executed").returncode == 0
+        assert store_page(sidecar)["unknown"] == 0
+        assert (post(sidecar, "order-1").status, len(sidecar.app.heads)) == (500, 2)
 
 
 @pytest.mark.parametrize("pooled", [pytest.param(False, id="direct"),

@@ -13,7 +13,8 @@ import pytest
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.idempotency.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query, standby_of
-from harness.idempotency.postgres_store import SESSIONS, assert_refuses, assert_works, rows_of, sidecar_on
+from harness.idempotency.postgres_store import (IS_CLAIM, SESSIONS, assert_refuses, assert_works, rows_of,
+                                                sidecar_on)
 from harness.protocols import pki
 from harness.sidecar import namespace_or_skip, wait_until
 from harness.traffic.resilience import Gate
@@ -50,7 +51,7 @@ def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
     shows that the worker has replaced that connection."""
     with sidecar_on(server.url(), operation_timeout="1s", store={"max_connections": 2}) as sidecar:
         assert_works(sidecar)
-        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'outrider.claim'")
+        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND {IS_CLAIM}")
         os.kill(pid, signal.SIGSTOP)
         key = fresh_key()
         problem_of(post(sidecar, key), 503, "store")
@@ -64,7 +65,7 @@ def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
 def test_other_keys_pass_a_frozen_process_but_the_release_of_its_claim_does_not(server):
     with sidecar_on(server.url(), operation_timeout="3s") as sidecar:
         assert_works(sidecar)
-        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'outrider.claim'")
+        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND {IS_CLAIM}")
         os.kill(pid, signal.SIGSTOP)
         key = fresh_key()
         problem_of(post(sidecar, key), 503, "store")

@@ -6,7 +6,8 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.idempotency.key_schema import LEASE, TTL, Key, count_unknown, keep_up, listed
+from harness.idempotency.key_schema import (LEASE, TTL, Key, count_reviews, count_unknown, entries_read,
+                                            keep_up, listed)
 from harness.idempotency.keyed import listed as listed_by_command
 from harness.idempotency.postgres import MISSING, Postgres, query
 from harness.idempotency.postgres_store import sidecar_on
@@ -55,16 +56,6 @@ def sweep_past_all_keys(session):
 
 def rows_in(session, table):
     return query(session, f"SELECT count(*) FROM outrider.{table}")[0][0]
-
-
-def entries_read(session, work):
-    counter = ("SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class "
-               "WHERE relnamespace = 'outrider'::regnamespace")
-    (before,), = query(session, f"BEGIN; {counter}")
-    work()
-    (after,), = query(session, counter)
-    query(session, "COMMIT")
-    return after - before
 
 
 def test_behind_an_old_snapshot_no_function_reads_all_dead_keys(session, other):
@@ -161,3 +152,59 @@ def test_a_sidecar_sweeps_and_lists_more_stragglers_than_a_step_takes(server, se
     query(session, "DELETE FROM outrider.keys WHERE generation > 4200")
     sweep_past_all_keys(session)
     assert count_unknown(session) == rows_in(session, "stragglers") == 4200
+
+
+def test_keys_that_need_review_are_found_without_a_scan_and_their_entries_expire(server, session):
+    add_lost_claims(session, 3000)
+    finish_lost_claims(session)
+    failed = [Key(session) for _ in range(3)]
+    for key in failed:
+        key.complete(key.claim(), 500)
+        key.claim()
+    sweep_past_all_keys(session)
+    assert (count_reviews(session), listed(session, "unresolved")) == (3, sorted(key.id for key in failed))
+    assert entries_read(session, lambda: count_reviews(session)) < 20
+    assert entries_read(session, lambda: listed(session, "unresolved", page=100)) < 20
+    server.advance_clock(TTL)
+    assert (count_reviews(session), listed(session, "unresolved")) == (0, [])
+    keep_up(session)
+    assert rows_in(session, "reviews") == 0
+
+
+@pytest.mark.parametrize("differs, status, before_upgrade", [
+    ("target", 201, False), ("target", 201, True), ("scope", 201, False), ("caller", 402, False),
+    ("caller", 302, False)])
+def test_a_uuid_with_many_keys_blocks_changed_retries_without_reading_them_all(server, session, differs,
+                                                                               status, before_upgrade):
+    first = Key(session, exclusive=True)
+
+    def another(number):
+        return first.but(**{"caller": f"user {number}", "request": f"order {number}",
+                            differs: f"POST /{number}" if differs == "target" else f"other {number}"})
+
+    def pay(key):
+        assert key.complete(key.claim(), status) == "stored"
+
+    crowd = [another(number) for number in range(150)]
+    for key in crowd:
+        pay(key.but(exclusive=not before_upgrade))
+    pay(another(150))
+    assert entries_read(session, lambda: pay(another(151))) < 50
+    first.complete(first.claim())
+    for key in [first, *crowd[:12], *crowd[-3:]] if status == 201 else [first]:
+        changed = key.but(caller="new token", request="changed").claim()
+        assert (changed.result, changed.cause) == ("other_credentials", key.id.hex())
+    server.advance_clock(2 * TTL)
+    keep_up(session)
+    assert rows_in(session, "crowds") == 0
+
+
+@pytest.mark.parametrize("others", [0, 20])
+def test_a_restored_claim_holds_its_uuid(session, other, others):
+    lost = Key(session, exclusive=True)
+    for number in range(others):
+        lost.but(caller=f"user {number}", target=f"POST /{number}").claim()
+    claim = lost.but(connection=other).claim()
+    other.rollback()
+    assert lost.complete(claim) == "stored"
+    assert lost.but(caller="new token", request="changed").claim().result == "other_credentials"

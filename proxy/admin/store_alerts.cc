@@ -31,7 +31,8 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
         .action =
             "Run `outrider keys list --state unknown`, and look up each request in the service after its "
             "attempt_end time. Then run `outrider keys resolve KEY` with --executed if the request took "
-            "effect, or with --not-executed only if it did not (docs/guides/unknown-keys.md)."};
+            "effect, or with --not-executed only if it did not. A key in that list with the state done has a "
+            "stored 5xx response that has blocked a retry (docs/guides/unknown-keys.md)."};
     for (const idempotency::KeyView& key : store.unknown_keys)
         alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key.why)));
     if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)
@@ -141,13 +142,6 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
                        .action = "Until the store recovers, requests with an idempotency key are rejected or "
                                  "run unprotected.",
                        .details = {status.problem}});
-    }
-    if (status.schema_is_old) {
-        out.push_back(
-            {.id = {"store_schema_outdated", name},
-             .what = "Store " + name + " has the schema of an earlier release",
-             .action = "Apply `outrider schema postgres` to the store's database. Until then, a corrected "
-                       "request gets 422, and an exactly-once route can commit a changed retry twice."});
     }
     if (!status.cleanup_problem.empty()) {
         out.push_back(

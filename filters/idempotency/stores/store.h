@@ -187,9 +187,8 @@ struct StoreStatus {
 
     StoreIdentity identity;
 
-    // Only a PostgreSQL that has just responded sets these two.
+    // Only a PostgreSQL that has just responded sets this.
     std::optional<StoreDatabase> database;
-    bool schema_is_old = false;
 
     // Says why a store that responds keeps failing to delete its expired keys, or is empty.
     std::string cleanup_problem;

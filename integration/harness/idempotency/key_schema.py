@@ -32,20 +32,22 @@ def with_length(part):
 class Key:
     """One request with an idempotency key. `connection` is logged in with a sidecar's database role.
 
-    An `exclusive` key is a random UUID on an exactly-once route (filters/idempotency/rules/key.h). `scope` is
-    one string that represents both the route's namespace and all scope values other than the credentials.
+    An `exclusive` key is a random UUID (filters/idempotency/rules/key.h). `scope` is one string that
+    represents both the route's namespace and all scope values other than the credentials. `protocol` is the
+    second word of the label, with its attributes (filters/idempotency/rules/label.h).
     """
 
     def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1",
-                 from_response=False, exclusive=False, target="POST /pay", scope="", partition=""):
+                 from_response=False, exclusive=False, target="POST /pay", scope="", partition="",
+                 protocol="HTTP"):
         self.connection, self.on_unknown, self.from_response = connection, on_unknown, from_response
         self.name = name or (str(uuid.uuid4()).encode() if exclusive else b"key-%d" % next(_numbers))
         self.caller, self.request, self.exclusive = caller, request, exclusive
-        self.target, self.scope, self.partition = target, scope, partition
+        self.target, self.scope, self.partition, self.protocol = target, scope, partition, protocol
         self.id = digest(self.name, caller, scope)
         fingerprint = digest(target, request)
         self.identity = (fingerprint, hashlib.sha256(self.operation_input(fingerprint)).digest())
-        self.label = (b"payments", self.name, f"request-1 HTTP {target} shop".encode())
+        self.label = (b"payments", self.name, f"request-1 {protocol} {target} shop".encode())
 
     def operation_input(self, fingerprint):
         """Returns the input of the operation's digest, as filters/idempotency/rules/key.h specifies it."""
@@ -55,7 +57,7 @@ class Key:
     def but(self, **changes):
         """Returns the same client's key with another caller, request, policy or connection."""
         names = ("connection", "on_unknown", "name", "caller", "request", "from_response", "exclusive",
-                 "target", "scope", "partition")
+                 "target", "scope", "partition", "protocol")
         return Key(**{**{name: getattr(self, name) for name in names}, **changes})
 
     def call(self, function, *arguments, preamble=""):
@@ -92,6 +94,21 @@ class Key:
 
 def count_unknown(sidecar):
     return query(sidecar, "SELECT outrider.count_unknown()")[0][0]
+
+
+def count_reviews(sidecar):
+    return query(sidecar, "SELECT outrider.count_reviews()")[0][0]
+
+
+def entries_read(session, work):
+    """Returns how many rows and index entries of the schema `work` reads on this connection."""
+    counter = ("SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class "
+               "WHERE relnamespace = 'outrider'::regnamespace")
+    (before,), = query(session, f"BEGIN; {counter}")
+    work()
+    (after,), = query(session, counter)
+    query(session, "COMMIT")
+    return after - before
 
 
 def keep_up(sidecar):

@@ -11,6 +11,7 @@ import pathlib
 import shutil
 import signal
 import subprocess
+import tarfile
 
 import psycopg2
 
@@ -22,6 +23,12 @@ PASSWORD = "secret"
 BIN = max(glob.glob("/usr/lib/postgresql/*/bin"), key=lambda path: float(path.split("/")[-2]), default=None)
 PGBOUNCER = shutil.which("pgbouncer", path=os.environ["PATH"] + ":/usr/sbin")
 MISSING = "" if BIN else "postgresql is not installed (scripts/setup test)"
+
+
+def dump_of(release):
+    """Returns the SQL that restores the schema and the sample keys of an earlier release."""
+    with tarfile.open(pathlib.Path(__file__).parents[2] / f"formats/{release}.tar.gz") as archive:
+        return archive.extractfile("./postgres").read().decode()
 
 
 def state_and_parent(pid):

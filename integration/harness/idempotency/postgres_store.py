@@ -10,15 +10,18 @@ from harness.sidecar import Sidecar, wait_until
 from harness.traffic.resilience import echo, endpoints
 
 SESSIONS = "FROM pg_stat_activity WHERE application_name = 'outrider'"
+# A request's claim has parameters, unlike the call that only reads the schema's revision.
+IS_CLAIM = "strpos(query, 'outrider.claim($1') > 0"
 
 
 @contextlib.contextmanager
-def sidecar_on(url, script=echo, idempotency=None, operation_timeout="10s", store=None, **options):
-    """Yields the sidecar, whose `app` is its upstream. The sidecar must exit cleanly afterwards."""
+def sidecar_on(url, script=echo, idempotency=None, operation_timeout="10s", store=None, routes="", **options):
+    """Yields the sidecar, whose `app` is its upstream. `routes` precede its default route. The sidecar must
+    exit cleanly afterwards."""
     table = toml_table("[store.keys]", {"kind": "postgres", "url": url,
                                         "operation_timeout": operation_timeout, **(store or {})})
     with endpoints(script) as (app,), \
-            Sidecar(keyed_body(app.port, idempotency) + table, **options) as sidecar:
+            Sidecar(routes + keyed_body(app.port, idempotency) + table, **options) as sidecar:
         sidecar.app = app
         yield sidecar
         assert PASSWORD not in sidecar.log(None)

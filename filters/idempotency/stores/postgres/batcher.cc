@@ -20,7 +20,7 @@ Batcher::Batcher(uv::Loop& loop, const config::StoreSettings& settings, const Pa
 
 void Batcher::add_connection() {
     Connection::Listener& listener = *this;
-    connections_.emplace_back(loop_, settings_, password_, listener);
+    connections_.emplace_back(loop_, settings_, password_, listener, /*check_revision=*/connections_.empty());
 }
 
 bool Batcher::all_failed() const {

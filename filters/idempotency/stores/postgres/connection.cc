@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/tls/foreign_session.h"
 #include "base/uv/acceptor.h"
+#include "filters/idempotency/stores/postgres/functions.h"
 
 namespace outrider::idempotency::postgres {
 namespace {
@@ -107,8 +108,13 @@ void fail_all(const std::vector<Call>& calls, const Failure& failure) {
 }  // namespace
 
 Connection::Connection(uv::Loop& loop, const config::StoreSettings& settings, const Password& password,
-                       Listener& listener)
-    : loop_(loop), settings_(settings), password_(password), listener_(listener), random_(uv::random_seed()) {
+                       Listener& listener, bool check_revision)
+    : loop_(loop),
+      settings_(settings),
+      password_(password),
+      listener_(listener),
+      check_revision_(check_revision),
+      random_(uv::random_seed()) {
     connect();
 }
 
@@ -148,8 +154,10 @@ void Connection::on_connect_result(Result<Handle> connected) {
     }
     poll_ = std::move(*poll);
     PQsetNoticeReceiver(handle_.get(), on_notice, this);
-    send_batch(
-        {{.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr}});
+    std::vector<Call> tests{
+        {.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr}};
+    if (check_revision_) tests.push_back({.statement = call_check_revision(), .done = nullptr});
+    send_batch(std::move(tests));
 }
 
 // Detects the server's warning that a commit has stopped waiting for a synchronous standby. The warning is
@@ -355,6 +363,7 @@ void Connection::finish_batch() {
     if (!batch.prepared && !batch.results[kSetUpIndex][0].boolean(kPooledColumn)) prepared_.emplace();
     if (!tested_) {
         tested_ = true;
+        check_revision_ = false;
         failures_ = 0;
         connect_failure_.reset();
         listener_.on_connected();
@@ -384,7 +393,10 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
     const Problem problem = problem_of(where_, batch.results[failed]);
     listener_.on_problem(problem);
     const std::size_t culprit = failed - batch.preamble_size();
-    if (problem.kind != Problem::Kind::kStatement || culprit >= batch.calls.size()) {
+    // An old revision fails only the claims, so the reports in their batch are still recorded.
+    const bool fails_alone =
+        problem.kind == Problem::Kind::kStatement || problem.kind == Problem::Kind::kOldRevision;
+    if (!fails_alone || culprit >= batch.calls.size()) {
         fail_all(batch.calls, {.problem = problem, .in_doubt = false});
         return;
     }

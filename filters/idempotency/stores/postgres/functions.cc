@@ -7,6 +7,8 @@
 #include <string_view>
 #include <variant>
 
+#include "filters/idempotency/stores/postgres/problem.h"
+
 namespace outrider::idempotency::postgres {
 namespace {
 
@@ -55,25 +57,31 @@ enum : std::uint8_t { kResult, kStatus, kHeaders, kBody };
 
 // These are the columns of call_survey().
 namespace survey_column {
-enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kDatabase, kStarted };
+enum : std::uint8_t { kUnknown, kFsync, kIdentity, kCreated, kDatabase, kStarted };
 }  // namespace survey_column
 
 // Statements list their columns explicitly, because a prepared statement fails if its result gains a column.
+//
+// An earlier release's migration can replace the functions at any moment. So each claim checks the revision
+// that outrider.claim() reports, and rolls itself back if that is below $13. Plain SQL has no statement that
+// raises an error, so the query divides by zero, which server_problem() recognizes.
+//
+// $14 is KeyedRequest::exclusive_template (rules/key.h). It reaches outrider.claim() through a PostgreSQL
+// setting, because the function's arguments cannot change. The setting lasts for the whole batch, so each
+// claim must overwrite the previous claim's value, even if its own value is empty.
 constexpr const char* kClaimSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
-    "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
-// Claims a key on an exactly-once route. $13 is KeyedRequest::exclusive_template (rules/key.h). That value
-// reaches outrider.claim() through a PostgreSQL setting instead of an argument, so that this statement also
-// works with the schema of version 0.9. The setting lasts for the whole batch, so each claim must overwrite
-// the previous claim's value, even if its own value is empty.
-constexpr const char* kClaimExactlyOnceSql =
-    "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, "
-    "CASE WHEN set_config('outrider.exclusive_template', encode($13, 'hex'), true) IS NOT NULL "
-    "THEN $8::text END, $9, $10, $11, $12)";
+    "CASE WHEN set_config('outrider.exclusive_template', encode($14, 'hex'), true) IS NOT NULL "
+    "THEN $8::text END, $9, $10, $11, $12) "
+    "WHERE 1 / (CASE result WHEN 'claimed' THEN status ELSE generation END >= $13::integer IS TRUE)::integer "
+    "= 1";
+// The result 'busy' needs no revision, because it only makes the sidecar ask again.
 constexpr const char* kClaimContentSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
-    "FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+    "FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $14, $15) "
+    "WHERE 1 / (CASE result WHEN 'claimed' THEN status WHEN 'busy' THEN $13::integer ELSE generation END "
+    ">= $13 IS TRUE)::integer = 1";
 
 // The claim's age travels in a setting too, for the same reason.
 constexpr const char* kSettleSql =
@@ -84,13 +92,10 @@ constexpr const char* kSettleSql =
 // disk. If the result is 'flushed', no flush is needed. For any other result, the WHERE clause turns on
 // synchronous_commit for the whole batch, at the level that Flush::kYes would use. To find that level, the
 // inner set_config() passes NULL, which resets synchronous_commit to the database's own level and returns it.
-//
-// Unlike the other statements, this one uses SELECT *. It cannot list its columns, because in the schema of
-// version 0.5, settle() returns only the first column.
 constexpr const char* kSettleExactlyOnceSql =
-    "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
-    "$15) "
-    "AS settled (result) WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
+    "SELECT result, mark_status, mark_headers, mark_body "
+    "FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15) "
+    "WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
     "coalesce(nullif(set_config('synchronous_commit', NULL, true), 'off'), 'on'), true) IS NOT NULL END";
 
 // Never change these words, or any other name in schema.sql. Sidecars of different releases share one schema.
@@ -152,17 +157,19 @@ Statement call_claim(const Claim& claim) {
     // outrider.mark() fails, so its transaction cannot commit. If that transaction does commit, its own flush
     // also makes the claim durable.
     const bool exactly_once = claim.policy.on_lost_owner == OnLostOwner::kExactlyOnce;
-    Statement statement = exactly_once
-                              ? Statement(kClaimExactlyOnceSql, Flush::kNo)
-                              : Statement(request.end_user ? kClaimContentSql : kClaimSql, Flush::kYes);
+    const Flush flush = exactly_once ? Flush::kNo : Flush::kYes;
+    Statement statement(request.end_user ? kClaimContentSql : kClaimSql, flush);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
     statement.bytes(sql_name_of(claim.policy.on_lost_owner));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.ttl);
-    statement.boolean(claim.policy.ttl_from_response).go_last();
-    if (exactly_once) statement.bytes(request.exclusive_template);
-    if (request.end_user) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
+    statement.boolean(claim.policy.ttl_from_response).integer(kSchemaRevision).go_last();
+    if (request.end_user) {
+        statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
+    } else {
+        statement.bytes(request.exclusive_template);
+    }
     return statement;
 }
 
@@ -232,7 +239,12 @@ Statement call_settle(const Settlement& settlement) {
         statement.optional_bytes(std::nullopt).optional_bytes(std::nullopt);
     }
     statement.boolean(completion.rejected).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
-    statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
+    statement.bytes(request.label.route).bytes(request.label.key);
+    if (completion.grpc_server_error) {
+        statement.bytes(with_review(request.label.request, Review::kOnRetry));
+    } else {
+        statement.bytes(request.label.request);
+    }
 
     const Duration ttl_left =
         policy.ttl_from_response ? policy.ttl : std::max(policy.ttl, policy.attempt) - settlement.age;
@@ -290,10 +302,12 @@ Result<KeyView> read_inspect(const Rows& rows) {
 }
 
 Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
+    std::optional<std::string_view> state;
+    if (query.phase) state = *query.phase == KeyPhase::kUnknown ? "unresolved" : state_name(*query.phase);
     return Statement(
                "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
                "claimed, attempt_end, expires, lease_end, response_bytes FROM outrider.list($1, $2, $3, $4)")
-        .optional_bytes(query.phase ? std::optional(state_name(*query.phase)) : std::nullopt)
+        .optional_bytes(state)
         .optional_bytes(query.key)
         .optional_bytes(after ? std::optional(after->raw()) : std::nullopt)
         .integer(kListRows);
@@ -335,18 +349,25 @@ Result<Resolved> read_resolve(const Rows& rows) {
     return Error{"an open transaction is changing this key; check the key again"};
 }
 
-// This query detects an outdated schema by searching the source of claim() for text that only the current
-// schema has. The schema's version number cannot be used, because it has been the same since Outrider 0.5.
-// Looking for a missing function would not work either: applying an older schema over a newer one replaces
-// claim(), but drops no functions.
+// A claim of the empty id only returns the revision. A schema without revisions grants that claim, but the
+// division by zero rolls it back.
+Statement call_check_revision() {
+    return Statement(
+               "SELECT 1 / (result = 'revision' AND generation >= $1::integer)::integer "
+               "FROM outrider.claim('', '', '', 0, '', '', '', 'reject', 0, 0, 0, false)")
+        .integer(kSchemaRevision);
+}
+
+// The last column repeats that check, so that an idle sidecar notices an old revision too.
 Statement call_survey() {
     return Statement(
-        "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "
-        "NOT EXISTS (SELECT FROM pg_proc WHERE proname = 'claim' AND pronamespace = 'outrider'::regnamespace "
-        "AND strpos(prosrc, 'outrider.exclusive_template') > 0), "
-        "store.identity, store.created, current_database()::text, "
-        "(date_part('epoch', started) * 1000000)::bigint "
-        "FROM pg_postmaster_start_time() started LEFT JOIN outrider.identity() store ON true");
+               "SELECT outrider.count_unknown() + outrider.count_reviews(), current_setting('fsync') = 'on', "
+               "store.identity, store.created, current_database()::text, "
+               "(date_part('epoch', started) * 1000000)::bigint, "
+               "(SELECT 1 / (result = 'revision' AND generation >= $1::integer)::integer "
+               "FROM outrider.claim('', '', '', 0, '', '', '', 'reject', 0, 0, 0, false)) "
+               "FROM pg_postmaster_start_time() started LEFT JOIN outrider.identity() store ON true")
+        .integer(kSchemaRevision);
 }
 
 Result<Survey> read_survey(const Rows& rows) {
@@ -354,7 +375,6 @@ Result<Survey> read_survey(const Rows& rows) {
     const auto time = [&](int column) { return WallTime{static_cast<std::int64_t>(row.number(column))}; };
     return Survey{.unknown = row.number(survey_column::kUnknown),
                   .fsync = row.boolean(survey_column::kFsync),
-                  .schema_is_old = row.boolean(survey_column::kSchemaIsOld),
                   .identity = {.id = std::string(row.bytes(survey_column::kIdentity)),
                                .created = time(survey_column::kCreated)},
                   .database = {.name = std::string(row.bytes(survey_column::kDatabase)),

@@ -1,5 +1,5 @@
-// Builds the statements that call the functions in schema.sql, and reads their results. Each call_X() has a
-// read_X() for its rows. The code does no I/O.
+// Builds the statements that call the functions in schema.sql, and reads their results. A call_X() whose rows
+// matter has a read_X() for them. The code does no I/O.
 #pragma once
 
 #include <cstdint>
@@ -48,11 +48,13 @@ Result<KeyPage> read_list(const Rows& rows);
 Statement call_resolve(const Digest& key, const Resolution& resolution);
 Result<Resolved> read_resolve(const Rows& rows);
 
+// Fails if the functions are older than kSchemaRevision, as each claim does. Its rows mean nothing.
+Statement call_check_revision();
+
 // Holds what the store's status needs from the server.
 struct Survey {
-    std::uint64_t unknown = 0;  // keys with unknown outcomes
+    std::uint64_t unknown = 0;  // see StoreStatus::unknown
     bool fsync = true;          // the server's setting
-    bool schema_is_old = false;
     StoreIdentity identity;
     StoreDatabase database;
 };

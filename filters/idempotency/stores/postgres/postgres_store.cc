@@ -122,7 +122,12 @@ class PostgresBackend final : public Backend {
 StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
     StoreStatus status;
     status.kind = "postgres";
-    status.problem = survey ? state.problems.current().sentence : survey.error().message;
+    if (!survey) {
+        status.problem = survey.error().message;
+    } else if (const Problem latest = state.problems.current(); latest.kind != Problem::Kind::kOldRevision) {
+        // The survey has accepted the revision, so an earlier claim's refusal no longer applies.
+        status.problem = latest.sentence;
+    }
     status.ok = status.problem.empty();
     status.waiting = state.counts.waiting;
     status.clients = state.counts.clients;
@@ -132,7 +137,6 @@ StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
 
     status.unknown = survey->unknown;
     status.database = survey->database;
-    status.schema_is_old = survey->schema_is_old;
     if (!survey->fsync && !state.settings.accept_loss) {
         status.risks.emplace_back(
             "PostgreSQL has fsync = off, so a crash of its machine loses keys, and retries are executed "
@@ -162,7 +166,9 @@ class PostgresStore final : public Store, private Batcher::Listener {
     std::optional<StartProblem> start_problem() const override {
         if (state_->has_worked) return std::nullopt;
         const Problem problem = state_->problems.current();
-        return StartProblem{.sentence = problem.sentence, .refused = problem.kind == Problem::Kind::kRefused};
+        const bool refused =
+            problem.kind == Problem::Kind::kRefused || problem.kind == Problem::Kind::kOldRevision;
+        return StartProblem{.sentence = problem.sentence, .refused = refused};
     }
     void probe(const std::function<void(bool passed)>& done) override {
         if (state_->counts.connected == 0 || batcher_.refusal()) {

@@ -17,6 +17,9 @@ namespace outrider::idempotency::postgres {
 // The version of schema.sql that this code calls.
 inline constexpr std::uint32_t kSchemaVersion = 3;
 
+// The oldest revision of that version's functions that this code accepts; see outrider.claim().
+inline constexpr std::uint32_t kSchemaRevision = 1;
+
 inline constexpr std::string_view kUnreplicatedCommitRisk =
     "PostgreSQL canceled a commit's wait for its synchronous standby, so a failover may lose keys, and "
     "retries are executed again; check pg_stat_replication, and do not cancel a sidecar's commits";
@@ -25,7 +28,8 @@ inline constexpr std::string_view kUnreplicatedCommitRisk =
 struct Problem {
     enum class Kind : std::uint8_t {
         kOther,
-        kRefused,  // a wrong login or schema
+        kRefused,      // a wrong login or schema
+        kOldRevision,  // below kSchemaRevision
         kDiskFull,
         kStatement,  // one statement's values caused it
     };

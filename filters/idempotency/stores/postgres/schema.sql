@@ -22,7 +22,8 @@
 --     credentials, because its claim first deletes each other claim that could still be marked.
 --   * A row that is done stays done. A new claim of its key is a new row, with a higher generation.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
---   * Sidecars since 0.5 work with this text, so no function changes its arguments or gains a result.
+--   * Sidecars of earlier releases work with this text, so no function changes its arguments or gains a
+--     result. A change that sidecars rely on raises the revision in claim(), and kSchemaRevision.
 --   * No string literal continues on the next line, because Spring's script runner joins the lines.
 
 DO $schema$ DECLARE
@@ -106,7 +107,7 @@ DO $$ BEGIN
         -- Clients choose some of these bytes, and text would refuse those that are not in its encoding.
         route       bytea NOT NULL,
         client_key  bytea NOT NULL,
-        request_id  bytea NOT NULL,        -- ID HTTP|gRPC METHOD PATH SERVICE
+        request_id  bytea NOT NULL,        -- see outrider.attribute_of()
         headers     bytea,                 -- NULL if not replayable
         body        bytea
     ) WITH (vacuum_truncate = false,       -- truncation locks the table
@@ -144,6 +145,32 @@ DO $$ BEGIN
         PRIMARY KEY (person, generation)
     ) WITH (vacuum_truncate = false);
     CREATE INDEX last_writes_by_expiry ON outrider.last_writes (expires);
+END $$;
+
+-- These two tables stand in for indexes on `keys`, whose creation would lock that table. An entry is only a
+-- hint: it may outlive its key, so each query checks the key itself.
+DO $$ BEGIN
+    IF to_regclass('outrider.reviews') IS NOT NULL THEN RETURN; END IF;
+    -- This table finds the keys that need review.
+    CREATE TABLE outrider.reviews (
+        generation bigint NOT NULL,
+        expires    timestamptz NOT NULL,
+        id         bytea NOT NULL,
+        PRIMARY KEY (generation, id)
+    ) WITH (vacuum_truncate = false);
+    CREATE INDEX reviews_by_expiry ON outrider.reviews (expires);
+
+    -- This table is explained at outrider.uuid_rivals().
+    CREATE TABLE outrider.crowds (
+        slot    bigint NOT NULL,
+        serial  bigint NOT NULL DEFAULT nextval('outrider.generations'),
+        token   bigint NOT NULL,
+        expires timestamptz NOT NULL,
+        id      bytea NOT NULL,
+        PRIMARY KEY (slot, serial)
+    ) WITH (vacuum_truncate = false);
+    CREATE INDEX crowds_by_token ON outrider.crowds (token);
+    CREATE INDEX crowds_by_expiry ON outrider.crowds (expires);
 END $$;
 
 -- A sidecar that sees this row change knows that the keys are lost.
@@ -233,6 +260,62 @@ CREATE OR REPLACE FUNCTION outrider.target_of(request_id bytea) RETURNS text LAN
            || split_part(encode(request_id, 'escape'), ' ', 4)
 $$;
 
+-- A request_id is "ID PROTOCOL METHOD PATH SERVICE". The protocol is HTTP or gRPC, and may be followed by the
+-- attributes ";h=HEADERS", ";s=SENDER" and ";r=REVIEW", in that order. Returns NULL for a missing attribute.
+CREATE OR REPLACE FUNCTION outrider.attribute_of(request_id bytea, name text) RETURNS text
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT nullif(split_part(split_part(split_part(encode(request_id, 'escape'), ' ', 2),
+                                        ';' || name || '=', 2), ';', 1), '')
+$$;
+
+-- A missing digest equals every other.
+CREATE OR REPLACE FUNCTION outrider.digests_differ(stored bytea, sent bytea, name text) RETURNS boolean
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT outrider.attribute_of(stored, name) <> outrider.attribute_of(sent, name) IS TRUE
+$$;
+
+-- Returns true if a request differs from that of the key `k`, even if only in its headers.
+CREATE OR REPLACE FUNCTION outrider.corrects(k outrider.keys, fingerprint bytea, operation bytea,
+                                             request_id bytea) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN k.fingerprint <> fingerprint OR k.operation <> operation
+           OR outrider.digests_differ(k.request_id, request_id, 'h')
+           OR outrider.digests_differ(k.request_id, request_id, 's');
+END $$;
+
+-- Returns NULL unless the key has a stored 5xx. Otherwise it returns retry, then needed once that 5xx has
+-- blocked a retry, and done once an operator has resolved the key. A mark tells the outcome, unless it was
+-- early, so its key needs no review.
+CREATE OR REPLACE FUNCTION outrider.review_of(k outrider.keys) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN k.state = 'done' AND (k.early OR NOT k.marked)
+                THEN coalesce(outrider.attribute_of(k.request_id, 'r'),
+                              CASE WHEN k.status >= 500 THEN 'retry' END) END
+$$;
+
+CREATE OR REPLACE FUNCTION outrider.with_review(request_id bytea, review text) RETURNS bytea
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT decode(regexp_replace(encode(request_id, 'escape'),
+                                 '^([^ ]*)( |$)([^ ;]*(;[^r ][^ ;]*)*)[^ ]*( |$)',
+                                 E'\\1 \\3;r=' || review || ' '), 'escape')
+$$;
+
+-- Notes that the key `blocker` has kept a request from being forwarded. That request's result never depends
+-- on the note. If the key is locked or the disk is full, the next retry makes the note.
+CREATE OR REPLACE FUNCTION outrider.note_blocked_retry(blocker outrider.keys) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT outrider.try_lock(blocker.id) THEN RETURN; END IF;
+    UPDATE outrider.keys k SET request_id = outrider.with_review(k.request_id, 'needed')
+        WHERE k.id = blocker.id AND k.token = blocker.token AND (outrider.review_of(k) = 'retry') IS TRUE;
+    IF FOUND THEN
+        INSERT INTO outrider.reviews VALUES (blocker.generation, blocker.expires, blocker.id)
+            ON CONFLICT DO NOTHING;
+    END IF;
+EXCEPTION WHEN OTHERS THEN
+    RAISE WARNING 'outrider.claim: cannot list a key for review: %', SQLERRM;
+END $$;
+
 -- Deletes a key that is in the way of a claim, and returns NULL. Unless that key is absent, it returns the
 -- key's state instead. A busy lock counts as in_flight.
 CREATE OR REPLACE FUNCTION outrider.displace(holder outrider.keys) RETURNS text LANGUAGE plpgsql AS $$
@@ -267,6 +350,76 @@ BEGIN
     RETURN NULL;
 END $$;
 
+-- Returns the lock that an exclusive key shares with all requests that count as the same operation.
+CREATE OR REPLACE FUNCTION outrider.exclusive_lock(template bytea, request_id bytea) RETURNS bytea
+LANGUAGE sql STABLE AS $$ SELECT sha256(template || convert_to(outrider.target_of(request_id), 'UTF8')) $$;
+
+-- Returns the slot in `crowds` for a key whose template is not known.
+CREATE OR REPLACE FUNCTION outrider.target_slot(client_key bytea, request_id bytea) RETURNS bigint
+LANGUAGE sql STABLE AS $$ SELECT outrider.lock_of(outrider.exclusive_lock(client_key, request_id)) $$;
+
+-- Returns the rows of a client key whose tags are in a range.
+CREATE OR REPLACE FUNCTION outrider.tagged(client_key bytea, first_tag bigint, last_tag bigint)
+RETURNS SETOF outrider.keys LANGUAGE sql STABLE AS $$
+    SELECT * FROM outrider.keys k
+        WHERE outrider.tag_of(k.client_key, k.operation) BETWEEN first_tag AND last_tag
+          AND k.client_key = tagged.client_key
+$$;
+
+-- Returns true if a UUID has too many rows to read them for each claim, as when a client sends one UUID to
+-- thousands of paths. The table `crowds` then lists those rows. If a sample shows that some are missing
+-- there, because they are older than the crowd or come from another kind of claim, this function adds them.
+-- The sample starts at the request's own tag, so each request takes another one.
+CREATE OR REPLACE FUNCTION outrider.index_crowd(client_key bytea, tag bigint) RETURNS boolean
+LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+DECLARE
+    crowd constant integer := 8;
+    first_tag constant bigint := outrider.tag_of(client_key, '');
+    last_tag constant bigint := outrider.tag_of(client_key, decode('ffffffffff', 'hex'));
+    sample constant bigint[] := ARRAY(
+        SELECT k.token FROM outrider.tagged(client_key, tag, last_tag) k
+        UNION ALL SELECT k.token FROM outrider.tagged(client_key, first_tag, tag - 1) k LIMIT crowd);
+BEGIN
+    IF cardinality(sample) < crowd THEN RETURN false; END IF;
+    -- Without OFFSET 0, a join could read the whole table.
+    IF EXISTS (SELECT FROM unnest(sample) sampled
+                   WHERE NOT EXISTS (SELECT FROM outrider.crowds c WHERE c.token = sampled OFFSET 0)) THEN
+        INSERT INTO outrider.crowds (slot, token, expires, id)
+            SELECT outrider.target_slot(client_key, k.request_id), k.token,
+                   k.attempt_end + k.key_window, k.id
+            FROM outrider.tagged(client_key, first_tag, last_tag) k
+            WHERE NOT EXISTS (SELECT FROM outrider.crowds c WHERE c.token = k.token OFFSET 0);
+    END IF;
+    RETURN true;
+END $$;
+
+-- Returns the keys that hold the UUID of a request, and the absent ones that did. A redirect without a mark
+-- holds no UUID, because it may only lead to a login page.
+--
+-- With `crowded`, the function reads only the rows that `crowds` names. A claim in a crowd enters itself in
+-- the slot of its exclusive lock. It has displaced the earlier claims there, so only the newest one counts.
+CREATE OR REPLACE FUNCTION outrider.uuid_rivals(template bytea, client_key bytea, request_id bytea,
+                                                crowded boolean)
+RETURNS SETOF outrider.keys LANGUAGE sql STABLE AS $$
+    SELECT * FROM (
+        SELECT * FROM outrider.tagged(client_key, outrider.tag_of(client_key, ''),
+                                      outrider.tag_of(client_key, decode('ffffffffff', 'hex')))
+            WHERE NOT crowded
+        UNION ALL
+        SELECT named.* FROM (
+            (SELECT c.id FROM outrider.crowds c
+                WHERE c.slot = outrider.lock_of(outrider.exclusive_lock(template, request_id))
+                ORDER BY c.serial DESC LIMIT 1)
+            UNION
+            SELECT c.id FROM outrider.crowds c WHERE c.slot = outrider.target_slot(client_key, request_id)
+        ) entry, LATERAL (SELECT * FROM outrider.keys k WHERE k.id = entry.id OFFSET 0) named
+            WHERE crowded) k
+        WHERE NOT k.rejected AND (k.marked OR k.status NOT BETWEEN 300 AND 399)
+          AND k.operation = sha256(overlay(template PLACING k.fingerprint FROM 61))
+          AND outrider.target_of(k.request_id) = outrider.target_of(uuid_rivals.request_id)
+$$;
+
 -- For sidecars
 -- -----------------------------------------------------------------------------------------------------------
 -- A session keeps its plans. Without enable_seqscan = off, it would keep those made for an empty table.
@@ -282,12 +435,17 @@ END $$;
 --   other_credentials, with the id of the original request's key in cause
 -- The cause of unknown or done is "unreported" if only the lease has passed, so that a response may yet come.
 --
--- A different request with the key of a rejection is a correction, and is claimed like a new key.
+-- Each result also carries the revision of this text: in status if it is claimed, and otherwise in
+-- generation. The number is here because an older text replaces this function, but would leave a separate one
+-- in place. The empty id claims nothing, and has the result `revision`.
 --
--- A random UUID on an exactly-once route is an exclusive key: all requests with that key, method and path
--- count as one operation, unless a namespace, a scope or a partition separates them. For such a key, the
--- setting outrider.exclusive_template has the input of the operation's digest, in hex. Bytes 61 to 92 are the
--- place of the fingerprint. With another row's fingerprint there, the digest equals that row's operation
+-- A request with another sender's digest is treated as if the key held the operation for another caller. A
+-- different request with the key of a rejection is a correction, and is claimed like a new key.
+--
+-- A random UUID is an exclusive key, unless it names a webhook's event: all requests with that key, method
+-- and path count as one operation, unless a namespace, a scope or a partition separates them. For such a key,
+-- the setting outrider.exclusive_template has the input of the operation's digest, in hex. Bytes 61 to 92 are
+-- the place of the fingerprint. With another row's fingerprint there, the digest equals that row's operation
 -- exactly if nothing separates the two requests.
 CREATE OR REPLACE FUNCTION outrider.claim(
     id bytea, fingerprint bytea, operation bytea, token bigint, route bytea, client_key bytea,
@@ -297,6 +455,7 @@ CREATE OR REPLACE FUNCTION outrider.claim(
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
 DECLARE
+    revision constant integer := 1;
     now constant timestamptz := outrider.clock();
     attempt_end constant timestamptz := now + outrider.duration(attempt);
     lease_end constant timestamptz := now + outrider.duration(least(lease, attempt));
@@ -306,9 +465,13 @@ DECLARE
         CASE WHEN on_unknown = 'release' OR from_response THEN attempt_end ELSE now + span END;
     secret constant uuid := CASE WHEN on_unknown = 'fence' THEN gen_random_uuid() END;
     tag constant bigint := outrider.tag_of(client_key, operation);
-    template bytea;
-    exclusive_lock bytea;
-    contested boolean := false;
+    template constant bytea :=
+        decode(nullif(current_setting('outrider.exclusive_template', true), ''), 'hex');
+    -- These bits of a tag come from the operation. An exclusive key's rivals have any value there.
+    any_operation constant bigint := CASE WHEN template IS NULL THEN 0 ELSE (1::bigint << 40) - 1 END;
+    exclusive_lock constant bytea :=
+        CASE WHEN template IS NOT NULL THEN outrider.exclusive_lock(template, request_id) END;
+    crowded boolean := false;
     rival outrider.keys;
     old outrider.keys;
     state text;
@@ -316,32 +479,27 @@ DECLARE
     cleared boolean := false;
 BEGIN
     reexecution := false;
-    IF on_unknown = 'fence' AND current_setting('outrider.exclusive_template', true) <> '' THEN
-        template := decode(current_setting('outrider.exclusive_template'), 'hex');
-        exclusive_lock := sha256(template || convert_to(outrider.target_of(request_id), 'UTF8'));
-        -- The query is a statement of its own, so that it sees what the lock's last holder committed.
-        contested := NOT outrider.try_lock(exclusive_lock);
-        contested := contested OR EXISTS (
-            SELECT FROM outrider.keys k
-                WHERE outrider.tag_of(k.client_key, k.operation) BETWEEN outrider.tag_of(client_key, '')
-                      AND outrider.tag_of(client_key, decode('ffffffffff', 'hex'))
-                  AND k.client_key = client_key);
-    END IF;
+    generation := revision;
+    IF id = '' THEN result := 'revision'; RETURN; END IF;
 
     -- A new key takes one statement. A duplicate never takes the key's lock, which the owner needs.
     -- Any other claim inserts in a second round, after the rows in its way are cleared.
     LOOP
-        IF (CASE WHEN contested AND NOT cleared THEN false ELSE outrider.try_lock(operation) END) THEN
+        -- The locks precede the statement, so that it sees what their last holders committed.
+        IF (CASE WHEN exclusive_lock IS NULL THEN outrider.try_lock(operation)
+                 WHEN outrider.try_lock(exclusive_lock) THEN outrider.try_lock(operation) END) THEN
             INSERT INTO outrider.keys (id, fingerprint, operation, token, route, client_key, request_id,
                                        state, fence, reexecution, cause, claimed, lease_end, attempt_end,
                                        expires, key_window, from_response)
                 SELECT id, fingerprint, operation, token, route, client_key, request_id,
                        'in_flight', secret, reexecution, cause, now, lease_end, attempt_end,
                        expires, span, from_response
-                WHERE CASE WHEN EXISTS (SELECT FROM outrider.keys k
-                                        WHERE outrider.tag_of(k.client_key, k.operation) = tag
-                                          AND k.operation = operation)
-                           THEN cleared ELSE outrider.try_lock(id) END
+                WHERE CASE WHEN cleared THEN true
+                           WHEN EXISTS (SELECT FROM outrider.keys k
+                                        WHERE outrider.tag_of(k.client_key, k.operation)
+                                              BETWEEN tag & ~any_operation AND tag | any_operation
+                                          AND k.client_key = client_key)
+                           THEN false ELSE outrider.try_lock(id) END
                 ON CONFLICT DO NOTHING;
             EXIT WHEN FOUND;
         END IF;
@@ -352,8 +510,10 @@ BEGIN
             state := outrider.state_of(old);
             IF state <> 'absent' THEN
                 result := CASE
-                    WHEN old.fingerprint <> fingerprint OR old.operation <> operation
-                        THEN CASE WHEN NOT old.rejected THEN 'mismatch' END
+                    WHEN old.rejected AND outrider.corrects(old, fingerprint, operation, request_id) THEN NULL
+                    WHEN old.fingerprint <> fingerprint OR old.operation <> operation THEN 'mismatch'
+                    WHEN state <> 'in_flight' AND outrider.digests_differ(old.request_id, request_id, 's')
+                        THEN 'other_credentials'
                     WHEN state = 'done' AND old.headers IS NOT NULL THEN 'replay'
                     WHEN state <> 'unknown' OR on_unknown NOT IN ('reexecute', 'deduplicated') THEN state
                     WHEN on_unknown = 'reexecute' AND now < old.attempt_end THEN 'in_flight' END;
@@ -364,11 +524,18 @@ BEGIN
                     status := old.status;
                     headers := old.headers;
                     body := old.body;
+                ELSIF result = 'other_credentials' THEN
+                    cause := encode(id, 'hex');
                 END IF;
                 IF result IN ('unknown', 'done') AND old.state = 'in_flight' AND now < old.attempt_end THEN
                     cause := 'unreported';
                 END IF;
-                IF result IS NOT NULL THEN RETURN; END IF;
+                IF result IS NOT NULL THEN
+                    IF outrider.review_of(old) = 'retry' THEN
+                        PERFORM outrider.note_blocked_retry(old);
+                    END IF;
+                    RETURN;
+                END IF;
             END IF;
             EXIT WHEN locked;
             -- With another order than above, two claims could take one lock each, and both fail.
@@ -380,29 +547,31 @@ BEGIN
 
         result := outrider.take_operation(id, client_key, operation);
         IF result <> 'in_flight' THEN
-            result := 'other_credentials';
-            SELECT encode(k.id, 'hex') INTO cause FROM outrider.keys k
+            SELECT * INTO rival FROM outrider.keys k
                 WHERE outrider.tag_of(k.client_key, k.operation) = tag AND k.operation = operation
                   AND k.id <> id AND NOT k.rejected AND outrider.state_of(k) <> 'absent';
+        -- The setting may be left over from another claim of the same transaction.
+        ELSIF result IS NULL AND operation = sha256(overlay(template PLACING fingerprint FROM 61)) THEN
+            -- A sample can miss a row, which the guarantee of a fence does not allow.
+            IF on_unknown <> 'fence' THEN crowded := outrider.index_crowd(client_key, tag); END IF;
+            FOR rival IN
+                SELECT * FROM outrider.uuid_rivals(template, client_key, request_id, crowded) k
+                    WHERE k.id <> id
+            LOOP
+                result := outrider.displace(rival);
+                EXIT WHEN result IS NOT NULL;
+            END LOOP;
+        END IF;
+        IF result <> 'in_flight' THEN
+            result := 'other_credentials';
+            cause := encode(rival.id, 'hex');
+            IF outrider.review_of(rival) = 'retry' THEN PERFORM outrider.note_blocked_retry(rival); END IF;
         END IF;
         IF result IS NOT NULL THEN RETURN; END IF;
 
-        IF contested THEN
-            FOR rival IN
-                SELECT * FROM outrider.keys k
-                    WHERE outrider.tag_of(k.client_key, k.operation) BETWEEN outrider.tag_of(client_key, '')
-                          AND outrider.tag_of(client_key, decode('ffffffffff', 'hex'))
-                      AND k.id <> id AND NOT k.rejected
-                      AND k.operation = sha256(overlay(template PLACING k.fingerprint FROM 61))
-                      AND outrider.target_of(k.request_id) = outrider.target_of(request_id)
-            LOOP
-                result := outrider.displace(rival);
-                IF result <> 'in_flight' THEN
-                    result := 'other_credentials';
-                    cause := encode(rival.id, 'hex');
-                END IF;
-                IF result IS NOT NULL THEN RETURN; END IF;
-            END LOOP;
+        IF crowded THEN
+            INSERT INTO outrider.crowds (slot, token, expires, id)
+                VALUES (outrider.lock_of(exclusive_lock), token, attempt_end + span, id);
         END IF;
 
         -- This revokes a fenced claim: its mark will fail.
@@ -412,6 +581,7 @@ BEGIN
         cleared := true;
     END LOOP;
     result := 'claimed';
+    status := revision;
     generation := currval('outrider.generations');
     IF secret IS NOT NULL THEN fence := encode(id, 'hex') || '.' || secret; END IF;
 END $$;
@@ -504,7 +674,7 @@ END $$;
 --   lost      nothing changed: the claim is gone
 -- The arguments from `fingerprint` on repeat those of claim(). With them, a response is stored even if the
 -- database has lost its claim, for example in a failover. The setting outrider.owner_age has the time since
--- the sidecar sent that claim.
+-- the sidecar sent that claim. A response's `request_id` has ";r=retry" if it is a gRPC server error.
 CREATE OR REPLACE FUNCTION outrider.settle(
     id bytea, token bigint, generation bigint, report text,
     status integer DEFAULT 0, headers bytea DEFAULT NULL, body bytea DEFAULT NULL,
@@ -533,7 +703,9 @@ BEGIN
     IF report = 'completed' THEN
         UPDATE outrider.keys k
             SET state = 'done', status = status, headers = headers, body = body,
-                expires = CASE WHEN k.from_response THEN now ELSE k.claimed END + k.key_window,
+                request_id = coalesce(request_id, k.request_id),
+                expires = k.key_window
+                          + CASE WHEN k.from_response THEN least(now, k.attempt_end) ELSE k.claimed END,
                 rejected = rejected AND NOT (k.reexecution OR k.marked OR k.state = 'done')
             WHERE k.id = id AND k.token = token AND generation IN (0, k.generation)
               AND CASE WHEN k.status = 0 THEN true
@@ -553,12 +725,13 @@ BEGIN
         -- succeeded all the same may have ignored the error of its mark, and booked a second time.
         IF on_unknown = 'fence' THEN RETURN CASE WHEN succeeded THEN 'unmarked' ELSE 'lost' END; END IF;
         IF report <> 'completed' OR on_unknown IS NULL THEN RETURN 'lost'; END IF;
-        -- This request was granted the key, so an earlier claim for another operation had ended without an
+        -- This request was granted the key, so an earlier claim for a different request had ended without an
         -- effect, even if the database has lost that end. Generations alone do not show which claim is
         -- earlier, because a promoted standby draws the lost ones again. With two primaries, the earlier
         -- claim may still be running, so a rejection must not free its operation.
         sent := now - outrider.duration(nullif(current_setting('outrider.owner_age', true), '')::bigint);
-        superseded := old.state <> 'done' AND NOT old.marked AND old.operation <> operation AND NOT rejected
+        superseded := old.state <> 'done' AND NOT old.marked AND NOT rejected
+                      AND outrider.corrects(old, fingerprint, operation, request_id)
                       AND old.generation < generation AND old.claimed < sent;
         -- If the database loses the claim of a correction, the rejection that this claim has replaced comes
         -- back. But a rejection that is sent again must not replace a later one.
@@ -575,6 +748,10 @@ BEGIN
         VALUES (id, fingerprint, operation, token, generation, route, client_key,
                 request_id, 'done', status, headers, body, rejected, now, now,
                 now, outrider.duration(key_window), now + outrider.duration(greatest(key_window, 0)));
+        -- The key may be a UUID in a crowd, whose entry was lost with the claim.
+        INSERT INTO outrider.crowds (slot, token, expires, id)
+            VALUES (outrider.target_slot(client_key, request_id), token,
+                    now + outrider.duration(key_window), id);
         RETURN recorded;
     END IF;
 
@@ -611,8 +788,7 @@ BEGIN
 END $$;
 
 -- Like the function above, and also says what became of a fenced claim's mark. A sidecar chooses this form by
--- passing `report` as varchar. With a schema before 0.6, the same statement calls the function above.
--- There are three further results:
+-- passing `report` as varchar. There are three further results:
 --   marked       the key is done, and the mark's response stands in for the owner's error
 --   flushed      like stored; the mark has a response on the disk, so a crash may lose this report
 --   rolled_back  like unmarked, but a transaction has called mark()
@@ -734,9 +910,19 @@ LANGUAGE sql STABLE AS $$
         ORDER BY k.generation LIMIT rows_max)
 $$;
 
--- Deletes up to `rows_max` expired rows from each of three tables, and takes a step of the sweep. Returns
--- the greatest number deleted, or `rows_max` if the sweep has more to do. Each key takes a slot of the
--- server's lock table until the transaction ends, so `rows_max` should be a few hundred.
+-- Returns the first keys above the generation `after` that need review, including the expired ones.
+CREATE OR REPLACE FUNCTION outrider.keys_to_review(after bigint, rows_max integer) RETURNS SETOF outrider.keys
+LANGUAGE sql STABLE AS $$
+    SELECT blocker.* FROM outrider.reviews r,
+        LATERAL (SELECT * FROM outrider.keys k WHERE k.id = r.id OFFSET 0) blocker
+        WHERE r.generation > after AND blocker.generation = r.generation
+          AND outrider.review_of(blocker) = 'needed'
+        ORDER BY r.generation LIMIT rows_max
+$$;
+
+-- Deletes up to `rows_max` expired rows from each table, and takes a step of the sweep. Returns the greatest
+-- number deleted, or `rows_max` if the sweep has more to do. Each key takes a slot of the server's lock table
+-- until the transaction ends, so `rows_max` should be a few hundred.
 CREATE OR REPLACE FUNCTION outrider.delete_expired(rows_max integer) RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
@@ -752,6 +938,8 @@ DECLARE
     deleted integer;
     renewals integer;
     writes integer;
+    reviews integer;
+    crowds integer;
 BEGIN
     SELECT array_agg(oldest.id) FILTER (WHERE outrider.try_lock(oldest.id)),
            min(oldest.expires) FILTER (WHERE oldest.expires >= resume_at) INTO locked, first_expiry
@@ -773,6 +961,14 @@ BEGIN
         SELECT w.ctid FROM outrider.last_writes w WHERE w.expires <= outrider.clock()
             ORDER BY w.expires LIMIT rows_max FOR UPDATE SKIP LOCKED));
     GET DIAGNOSTICS writes = ROW_COUNT;
+    DELETE FROM outrider.reviews WHERE ctid = ANY (ARRAY(
+        SELECT r.ctid FROM outrider.reviews r WHERE r.expires <= outrider.clock()
+            ORDER BY r.expires LIMIT rows_max FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS reviews = ROW_COUNT;
+    DELETE FROM outrider.crowds WHERE ctid = ANY (ARRAY(
+        SELECT c.ctid FROM outrider.crowds c WHERE c.expires <= outrider.clock()
+            ORDER BY c.expires LIMIT rows_max FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS crowds = ROW_COUNT;
     BEGIN
         IF first_expiry NOT BETWEEN known AND known + overlap THEN
             UPDATE outrider.upkeep SET deleted_until = first_expiry
@@ -783,7 +979,7 @@ BEGIN
         -- The deletions must commit, because they make room.
         NULL;
     END;
-    RETURN greatest(deleted, renewals, writes);
+    RETURN greatest(deleted, renewals, writes, reviews, crowds);
 END $$;
 
 -- For operators, through a sidecar
@@ -797,7 +993,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
 $$;
 
 -- Examines up to `rows_max` keys from the cursor `after` on, and returns those that match. NULL matches
--- all. If more keys may follow, the last row has the state 'more', and its id is the next `after`.
+-- all, and `unresolved` matches the keys that are unknown or need review. If more keys may follow, the last
+-- row has the state 'more', and its id is the next `after`.
 CREATE OR REPLACE FUNCTION outrider.list(state text, client_key bytea, after bytea, rows_max integer)
 RETURNS SETOF outrider.key_view
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -805,15 +1002,21 @@ SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 #variable_conflict use_variable
 DECLARE
     by_generation constant boolean := client_key IS NULL AND state <> 'done';
+    with_reviews constant boolean := state = 'unresolved';
     candidates refcursor;
     found_key outrider.keys;
     more outrider.key_view;
     examined integer := 0;
 BEGIN
     after := coalesce(after, '');
+    IF with_reviews THEN state := 'unknown'; END IF;
     IF by_generation THEN
         -- This cursor has the size of an id, and begins with a generation. lock_of() reads those eight bytes.
-        OPEN candidates FOR SELECT * FROM outrider.open_keys(outrider.lock_of(after), rows_max) k
+        OPEN candidates FOR SELECT * FROM (
+                SELECT * FROM outrider.open_keys(outrider.lock_of(after), rows_max)
+                UNION ALL
+                SELECT * FROM outrider.keys_to_review(outrider.lock_of(after), rows_max)
+                    WHERE with_reviews) k
             ORDER BY k.generation LIMIT rows_max;
     ELSIF client_key IS NULL THEN
         OPEN candidates FOR SELECT * FROM outrider.keys k WHERE k.id > after ORDER BY k.id LIMIT rows_max;
@@ -831,7 +1034,9 @@ BEGIN
         examined := examined + 1;
         more.id := found_key.id;
         IF by_generation THEN more.id := int8send(found_key.generation) || substr(found_key.id, 9); END IF;
-        CONTINUE WHEN outrider.state_of(found_key) = 'absent' OR outrider.state_of(found_key) <> state;
+        CONTINUE WHEN outrider.state_of(found_key) = 'absent';
+        CONTINUE WHEN outrider.state_of(found_key) <> state
+                      AND (with_reviews AND outrider.review_of(found_key) = 'needed') IS NOT TRUE;
         RETURN NEXT outrider.view_of(found_key);
     END LOOP;
     CLOSE candidates;
@@ -849,14 +1054,21 @@ SET enable_bitmapscan = off SET jit = off AS $$
     SELECT count(*) FROM outrider.open_keys(0, 1000000) k WHERE outrider.state_of(k) = 'unknown'
 $$;
 
+-- Counts the keys that need review, up to about a million.
+CREATE OR REPLACE FUNCTION outrider.count_reviews() RETURNS bigint
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+    SELECT count(*) FROM outrider.keys_to_review(0, 1000000) k WHERE k.expires > outrider.clock()
+$$;
+
 -- Returns no row if the schema was restored without its data.
 CREATE OR REPLACE FUNCTION outrider.identity() RETURNS TABLE (identity text, created bigint)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT s.identity::text, outrider.micros(s.created - to_timestamp(0)) FROM outrider.store s
 $$;
 
--- Settles an unknown key. With `force` and not `executed`, it also frees a key that is done. Returns
--- resolved, absent, not_unknown or too_early; or busy, to ask again.
+-- Settles a key that is unknown or needs review. With `force` and not `executed`, it also frees any other key
+-- that is done. Returns resolved, absent, not_unknown or too_early; or busy, to ask again.
 CREATE OR REPLACE FUNCTION outrider.resolve(id bytea, executed boolean, force boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
@@ -866,7 +1078,17 @@ BEGIN
     IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
     SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
     IF outrider.state_of(old) = 'absent' THEN RETURN 'absent'; END IF;
-    IF outrider.state_of(old) = 'done' AND force AND NOT executed THEN
+    IF outrider.review_of(old) = 'needed' THEN
+        DELETE FROM outrider.reviews WHERE ctid = ANY (ARRAY(
+            SELECT r.ctid FROM outrider.reviews r
+                WHERE r.generation = old.generation AND r.id = id FOR UPDATE SKIP LOCKED));
+        IF executed THEN
+            UPDATE outrider.keys k SET request_id = outrider.with_review(k.request_id, 'done')
+                WHERE k.id = id;
+        ELSE
+            DELETE FROM outrider.keys k WHERE k.id = id;
+        END IF;
+    ELSIF outrider.state_of(old) = 'done' AND force AND NOT executed THEN
         DELETE FROM outrider.keys k WHERE k.id = id;
     ELSIF outrider.state_of(old) <> 'unknown' THEN
         RETURN 'not_unknown';
@@ -883,7 +1105,7 @@ BEGIN
     RETURN 'resolved';
 END $$;
 
--- Settles an unknown key as executed, and stores the response for its retries. Returns what resolve() does.
+-- Settles such a key as executed, and stores the response for its retries. Returns what resolve() does.
 CREATE OR REPLACE FUNCTION outrider.resolve_with(id bytea, status integer, headers bytea, body bytea)
 RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -892,7 +1114,12 @@ DECLARE
     result constant text := outrider.resolve(id, executed => true, force => false);
 BEGIN
     IF result = 'resolved' THEN
-        UPDATE outrider.keys k SET status = status, headers = headers, body = body WHERE k.id = id;
+        -- A 5xx that the operator has supplied must not come up for review with the next retry.
+        UPDATE outrider.keys k
+            SET status = status, headers = headers, body = body, rejected = false,
+                request_id = CASE WHEN status >= 500 THEN outrider.with_review(k.request_id, 'done')
+                                  ELSE k.request_id END
+            WHERE k.id = id;
     END IF;
     RETURN result;
 END $$;
@@ -1015,7 +1242,7 @@ BEGIN
     UPDATE outrider.keys k
         SET status = status, headers = outrider.head_of(fields), body = body, cause = coalesce(k.cause, note)
         WHERE k.id = decode(left(claim, 64), 'hex') AND NOT k.early
-          AND split_part(encode(k.request_id, 'escape'), ' ', 2) <> 'gRPC';
+          AND split_part(split_part(encode(k.request_id, 'escape'), ' ', 2), ';', 1) <> 'gRPC';
 END $$;
 
 -- The client gets a body of text in UTF-8.
@@ -1037,9 +1264,9 @@ BEGIN
         SELECT acl.grantee FROM pg_proc p, aclexplode(p.proacl) acl
             WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim' AND acl.grantee <> 0
     LOOP
-        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.identity, outrider.resolve_with, outrider.settle('
-            || 'bytea, bigint, bigint, varchar, integer, bytea, bytea, boolean, bytea, bytea, bytea, '
-            || 'bytea, bytea, text, bigint) TO %s', sidecar);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.identity, outrider.resolve_with, '
+            || 'outrider.count_reviews, outrider.settle(bytea, bigint, bigint, varchar, integer, bytea, '
+            || 'bytea, boolean, bytea, bytea, bytea, bytea, bytea, text, bigint) TO %s', sidecar);
     END LOOP;
 END $$;
 
