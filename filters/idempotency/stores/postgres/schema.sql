@@ -352,7 +352,7 @@ END $$;
 
 -- Returns the lock that an exclusive key shares with all requests that count as the same operation.
 CREATE OR REPLACE FUNCTION outrider.exclusive_lock(template bytea, request_id bytea) RETURNS bytea
-LANGUAGE sql STABLE AS $$ SELECT sha256(template || convert_to(outrider.target_of(request_id), 'UTF8')) $$;
+LANGUAGE sql STABLE AS $$ SELECT sha256(template || textsend(outrider.target_of(request_id))) $$;
 
 -- Returns the slot in `crowds` for a key whose template is not known.
 CREATE OR REPLACE FUNCTION outrider.target_slot(client_key bytea, request_id bytea) RETURNS bigint
@@ -485,9 +485,11 @@ BEGIN
     -- A new key takes one statement. A duplicate never takes the key's lock, which the owner needs.
     -- Any other claim inserts in a second round, after the rows in its way are cleared.
     LOOP
-        -- The locks precede the statement, so that it sees what their last holders committed.
+        -- The locks precede the statement, so that it sees what their last holders committed. The first one
+        -- checks the isolation level for all.
         IF (CASE WHEN exclusive_lock IS NULL THEN outrider.try_lock(operation)
-                 WHEN outrider.try_lock(exclusive_lock) THEN outrider.try_lock(operation) END) THEN
+                 WHEN outrider.try_lock(exclusive_lock) THEN
+                     pg_try_advisory_xact_lock(outrider.lock_of(operation)) END) THEN
             INSERT INTO outrider.keys (id, fingerprint, operation, token, route, client_key, request_id,
                                        state, fence, reexecution, cause, claimed, lease_end, attempt_end,
                                        expires, key_window, from_response)
@@ -499,7 +501,7 @@ BEGIN
                                         WHERE outrider.tag_of(k.client_key, k.operation)
                                               BETWEEN tag & ~any_operation AND tag | any_operation
                                           AND k.client_key = client_key)
-                           THEN false ELSE outrider.try_lock(id) END
+                           THEN false ELSE pg_try_advisory_xact_lock(outrider.lock_of(id)) END
                 ON CONFLICT DO NOTHING;
             EXIT WHEN FOUND;
         END IF;
