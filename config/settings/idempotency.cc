@@ -94,7 +94,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
          .doc =
              "Headers that may change between a request and its retry, such as a client's attempt counter. "
              "Outrider leaves them out when it [compares a retry's "
-             "headers](config-idempotency.md#other-headers), and in [content-based "
+             "headers](idempotency.md#other-headers), and in [content-based "
              "deduplication](../explanations/request-comparison.md). Your service still receives them. "
              "**Never list a header that distinguishes your callers,** because they could get each other's "
              "responses. Credentials, the headers in `scope`, `Host`, `X-Forwarded-Host` and `Content-Type` "
@@ -134,9 +134,8 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
              "How much of a request body Outrider buffers before it forwards the request. A larger body is "
              "[streamed](idempotency.md#large-uploads), and its retry is compared in full before the "
              "response is replayed. If the route reads a `json:` key, a larger JSON body gets 413 and a "
-             "compressed one gets 415, unless it is a webhook. Each in-flight request with a key can use "
-             "this "
-             "much memory. With `mode = \"webhook\"`, the default is 16MiB."});
+             "compressed one gets 400, unless it is a webhook. Each in-flight request with a key can use "
+             "this much memory. With `mode = \"webhook\"`, the default is 16MiB."});
     v.field(
         "max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
         {.doc =

@@ -57,11 +57,6 @@ constexpr std::string_view kCorrectableParts[] = {"timestamp"};
 constexpr HeaderNames kAttemptHeaders{kAttemptNames, kAttemptPrefixes, kAttemptParts};
 constexpr HeaderNames kCorrectableHeaders{kCorrectableNames, kCorrectablePrefixes, kCorrectableParts};
 
-bool is_scoped_by_credentials(const Context& context) {
-    return contains(context.idempotency_settings()->scope, config::Selector::Kind::kCredentials,
-                    &config::Selector::kind);
-}
-
 bool has_credential(const Context& context) {
     return !context.caller.empty() ||
            std::ranges::any_of(context.edits.received_fields(), [&](const http::FieldRef& field) {
@@ -79,7 +74,7 @@ bool is_remaining_field(const Context& context, const http::FieldRef& field, Fie
     const std::string_view name = context.request->name(field);
     // Each replica of a caller has another certificate.
     if (kind == FieldKind::kCredential &&
-        (is_scoped_by_credentials(context) || iequals(name, kClientCertHeader)))
+        (context.idempotency_settings()->compares_credentials() || iequals(name, kClientCertHeader)))
         return false;
     return is_compared(context, field, kind) && !context.idempotency_settings()->ignores(name);
 }
@@ -117,8 +112,8 @@ std::string_view digest_of_lines(const Context& context, const IdempotencyKey& k
 }  // namespace
 
 void add_header_digests(const Context& context, IdempotencyKey& key) {
-    const bool compares_sender =
-        is_scoped_by_credentials(context) && !idempotency::contains_random_uuid(key.text);
+    const bool compares_sender = context.idempotency_settings()->compares_credentials() &&
+                                 !idempotency::contains_random_uuid(key.text);
     std::vector<std::string> all;
     std::vector<std::string> sender;
     for_each_remaining_field(context, [&](std::string line, bool of_sender) {

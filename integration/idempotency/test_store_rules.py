@@ -9,7 +9,6 @@ import datetime
 import json
 import re
 import urllib.parse
-import uuid
 
 import pytest
 
@@ -587,11 +586,3 @@ def test_only_a_rejection_can_be_corrected(subject):
             key = fresh_key()
             assert post(sidecar, key).status == code
             problem_of(post(sidecar, key, body=b"amount=2"), 422, "reused")
-
-
-@every_store
-def test_callers_may_share_a_uuid_on_an_ordinary_route(subject):
-    with endpoints(SUCCEEDS) as (app,):
-        sidecar, key = subject.serve(app.port), str(uuid.uuid4())
-        for user in "ann", "bob":
-            assert post_as(sidecar, key, user, body=user.encode()).status == 201

@@ -334,7 +334,7 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     const bool by_content = content_mode_helps(present, row);
     if (!by_content && (present.idempotency || row.duplicates_with_key == 0))
         return {advice_without_lines(present, row)};
-    if (present.idempotency && present.idempotency->ttl > config::kKeyTtl)
+    if (present.idempotency && !present.inherits_idempotency && present.idempotency->ttl > config::kKeyTtl)
         return {
             "mode = \"content\" would block these duplicates, but would reduce the TTL of this route's keys "
             "to 24 hours."};

@@ -261,12 +261,30 @@ CREATE OR REPLACE FUNCTION outrider.target_of(request_id bytea) RETURNS text LAN
 $$;
 
 -- A request_id is "ID PROTOCOL METHOD PATH SERVICE". The protocol is HTTP or gRPC, and may be followed by the
--- attributes ";h=HEADERS", ";s=SENDER" and ";r=REVIEW", in that order. Returns NULL for a missing attribute.
+-- attributes ";h=HEADERS", ";s=SENDER", ";u=SCOPE" and ";r=REVIEW", in that order. Returns NULL for a missing
+-- attribute.
 CREATE OR REPLACE FUNCTION outrider.attribute_of(request_id bytea, name text) RETURNS text
 LANGUAGE sql IMMUTABLE AS $$
     SELECT nullif(split_part(split_part(split_part(encode(request_id, 'escape'), ' ', 2),
                                         ';' || name || '=', 2), ';', 1), '')
 $$;
+
+-- Returns target_of() with the first 128 bytes of the path, in lower case and without a trailing slash.
+CREATE OR REPLACE FUNCTION outrider.plain_target_of(request_id bytea) RETURNS text
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT split_part(encode(request_id, 'escape'), ' ', 3) || ' '
+           || rtrim(lower(left(split_part(encode(request_id, 'escape'), ' ', 4), 128) COLLATE "C"), '/')
+$$;
+
+-- A request_id without a digest of its headers may have the client's spelling of the path, and no digest of a
+-- long path. If in doubt, the paths count as equal.
+CREATE OR REPLACE FUNCTION outrider.has_same_target(stored bytea, sent bytea) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN CASE WHEN outrider.attribute_of(stored, 'h') IS NULL
+                THEN outrider.plain_target_of(stored) = outrider.plain_target_of(sent)
+                ELSE outrider.target_of(stored) = outrider.target_of(sent) END;
+END $$;
 
 -- A missing digest equals every other.
 CREATE OR REPLACE FUNCTION outrider.digests_differ(stored bytea, sent bytea, name text) RETURNS boolean
@@ -417,7 +435,7 @@ RETURNS SETOF outrider.keys LANGUAGE sql STABLE AS $$
             WHERE crowded) k
         WHERE NOT k.rejected AND (k.marked OR k.status NOT BETWEEN 300 AND 399)
           AND k.operation = sha256(overlay(template PLACING k.fingerprint FROM 61))
-          AND outrider.target_of(k.request_id) = outrider.target_of(uuid_rivals.request_id)
+          AND outrider.has_same_target(k.request_id, uuid_rivals.request_id)
 $$;
 
 -- For sidecars

@@ -159,7 +159,8 @@ std::string RedisNames::uuid(std::size_t tag, const KeyedRequest& request) const
 }
 
 std::string RedisNames::old_keys(std::size_t tag, const KeyLabel& label) const {
-    return redis_entry::name(prefix, tag, "w:", redis_entry::short_hash(target_of(label.request), label.key));
+    return redis_entry::name(prefix, tag,
+                             "w:", redis_entry::short_hash(plain_target_of(label.request), label.key));
 }
 
 std::string RedisNames::end_user(const Digest& end_user) const {
