@@ -17,9 +17,10 @@ namespace outrider::bench {
 namespace {
 
 constexpr double kSecond = 1e9;
-constexpr std::string_view kKeyPlace = "0123456789abcdef-0123456789abcdef";  // placeholder for the key
-constexpr std::string_view kNumberPlace = "########";                        // placeholder for a number
-constexpr std::uint64_t kCountedRunMax = 300'000'000'000;                    // callgrind slows a proxy
+// A key is a UUID, because those cost a store the most.
+constexpr std::string_view kKeyPlace = "00000000-0000-4000-8000-000000000000";  // placeholder for the key
+constexpr std::string_view kNumberPlace = "########";                           // placeholder for a number
+constexpr std::uint64_t kCountedRunMax = 300'000'000'000;                       // callgrind slows a proxy
 
 std::uint64_t own_cpu_ns() {
     rusage use{};
@@ -31,7 +32,7 @@ std::uint64_t own_cpu_ns() {
     return nanoseconds(use.ru_utime) + nanoseconds(use.ru_stime);
 }
 
-void write_hex(char* out, std::uint64_t value, int digits = 16) {
+void write_hex(char* out, std::uint64_t value, int digits) {
     for (int shift = 4 * (digits - 1); shift >= 0; shift -= 4)
         *out++ = "0123456789abcdef"[(value >> shift) & 15];
 }
@@ -52,8 +53,9 @@ class Request {
     // Returns whether the request's bytes change from one send to the next.
     bool changes() const { return key_ != std::string::npos || !numbers_.empty(); }
     void set_key(std::uint64_t of_process, std::uint64_t number) {
-        write_hex(&text_[key_], of_process);
-        write_hex(&text_[key_ + kKeyPlace.size() / 2 + 1], number);
+        write_hex(&text_[key_], of_process >> 16, /*digits=*/8);
+        write_hex(&text_[key_ + kKeyPlace.find('-') + 1], of_process, /*digits=*/4);
+        write_hex(&text_[key_ + kKeyPlace.rfind('-') + 1], number, /*digits=*/12);
     }
     void set_numbers(std::uint64_t number) {
         for (const std::size_t at : numbers_)
