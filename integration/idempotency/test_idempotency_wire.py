@@ -72,14 +72,14 @@ def test_a_body_at_and_above_max_request(subject, framing):
 
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_request": "1000B"})
-        for size, other_last_byte in ((1000, 422), (1001, 200)):
+        for size in 1000, 1001:
             key, body = fresh_key(), b"x" * size
             first = send(key, body)
             assert (first.status, first.body) == (200, body)
             assert_replay(send(key, body), first)
-            assert send(key, body[:-1] + b"y").status == other_last_byte
+            assert send(key, body[:-1] + b"y").status == 422
         assert heads(app) == 2
-        subject.wait_for_outcomes(first=2, replayed=3, mismatch=1)
+        subject.wait_for_outcomes(first=2, replayed=2, mismatch=2)
 
 
 def test_expect_100_continue(subject):

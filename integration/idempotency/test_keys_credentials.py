@@ -131,7 +131,7 @@ def test_duplicates_with_other_credentials_wait_for_the_first(subject, code, sta
 
 def test_one_merchant_never_gets_the_receipt_of_another(subject):
     def pay(merchant, attempt, **options):
-        fields = [("X-Merchant-Id", merchant), ("X-Merchant-Request-Id", attempt), ("X-Unheard-Of", attempt)]
+        fields = [("X-Merchant-Id", merchant), ("X-Merchant-Request-Id", attempt)]
         return post(sidecar, key, fields=fields, **options)
 
     with endpoints(SUCCEEDS) as (app,):

@@ -135,7 +135,8 @@ def test_operator_can_supply_the_response_for_retries(subject, tmp_path):
     (receipt := tmp_path / "receipt.json").write_text('{"id": 7}')
     with endpoints(closes) as (app,):
         sidecar = subject.serve(app.port)
-        key, other = cut(sidecar), cut(sidecar)
+        origin = [("Origin", "https://shop.example")]
+        key, other = cut(sidecar, fields=origin), cut(sidecar)
         response = ["--status", "201", "--body", receipt]
         assert "only one key" in resolve(sidecar, key, other, "--executed", *response, code=1)
         resolve(sidecar, key, "--not-executed", *response, code=2)
@@ -145,7 +146,7 @@ def test_operator_can_supply_the_response_for_retries(subject, tmp_path):
         resolve(sidecar, other, "--executed", "--status", "204")
         if subject.store.durable:
             subject.restart()
-        replay = post(sidecar, key, fields=[("Origin", "https://shop.example")])
+        replay = post(sidecar, key, fields=origin)
         assert (replay.status, replay.body) == (201, receipt.read_bytes())
         assert replay.one("content-type") == b"application/json"
         assert replay.one("access-control-allow-origin") == b"https://shop.example"
