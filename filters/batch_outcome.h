@@ -17,6 +17,7 @@ enum class BatchOutcome : std::uint8_t {
     kDiffers,
     kUnproven,
     kUnsplittable,
+    kSession,
     kRequest,
     kQuery,
     kKey,
@@ -44,6 +45,9 @@ inline constexpr BatchOutcomeText kBatchOutcomes[] = {
      "no request with this path and query had received a 2xx yet; if a parameter differs in each request, "
      "see batch.ignore_query"},
     {"unsplittable", "the server has sent a 2xx for this path and query that batch.format cannot split"},
+    {"session",
+     "the server gives cookies or tokens to anonymous clients, and a shared call cannot tell whose they are; "
+     "see batch.envelope"},
     {"request", "the method, the content type or connection-based authentication does not allow batching"},
     {"query", "batch.queries does not list the query, or batch.format does not allow a query"},
     {"key",

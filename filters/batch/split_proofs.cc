@@ -11,9 +11,17 @@ BatchOutcome SplitProofs::outcome(std::uint64_t target, Instant now) const {
     return found->second.proven ? BatchOutcome::kShared : BatchOutcome::kUnproven;
 }
 
-void SplitProofs::record(std::uint64_t target, const Response& response, Instant now) {
+SplitProofs::Proof& SplitProofs::find_or_add(std::uint64_t target, Instant now) {
     if (proofs_.size() >= kTargetsMax && !proofs_.contains(target)) make_room(now);
-    Proof& proof = proofs_[target];
+    return proofs_[target];
+}
+
+std::shared_ptr<ResponseHistory> SplitProofs::history(std::uint64_t target, Instant now) {
+    return find_or_add(target, now).history;
+}
+
+void SplitProofs::record(std::uint64_t target, const Response& response, Instant now) {
+    Proof& proof = find_or_add(target, now);
     // Calls that were already in flight when batching was paused must not end the pause or double its length.
     const bool paused = now < proof.pause_ends;
     proof.proven = response.split && !paused;
@@ -36,9 +44,13 @@ void SplitProofs::record(std::uint64_t target, const Response& response, Instant
 // Evicts the targets that are not paused. If that frees too little, evicts all targets. Evicting a proven
 // target is harmless, because its next response proves again that it can be batched. Paused targets are
 // evicted only as a last resort, because forgetting a pause could make a call with several requests fail.
+// Likewise, forgetting that a target gives sessions could cost a client its session.
 void SplitProofs::make_room(Instant now) {
-    std::erase_if(proofs_, [now](const auto& one) { return now >= one.second.pause_ends; });
-    if (proofs_.size() > kTargetsMax / 2) proofs_.clear();
+    const auto is_unused = [](const auto& one) { return one.second.history.use_count() == 1; };
+    std::erase_if(proofs_, [&](const auto& one) {
+        return is_unused(one) && now >= one.second.pause_ends && !one.second.history->gives_sessions;
+    });
+    if (proofs_.size() > kTargetsMax / 2) std::erase_if(proofs_, is_unused);
 }
 
 }  // namespace outrider::filters

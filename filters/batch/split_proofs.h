@@ -15,16 +15,19 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <unordered_map>
 
 #include "base/time.h"
+#include "filters/batch/response_history.h"
 #include "filters/batch_outcome.h"
 
 namespace outrider::filters {
 
 class SplitProofs {
   public:
-    // A full table forgets the targets that are not paused, or all targets if most are paused.
+    // A full table forgets the targets that neither are paused nor give sessions, or all targets if that is
+    // not enough. It never forgets a target whose history is in use.
     static constexpr std::size_t kTargetsMax = 4096;
 
     static constexpr Duration kPauseMin = std::chrono::seconds(1);
@@ -45,6 +48,10 @@ class SplitProofs {
     // and otherwise kUnproven.
     BatchOutcome outcome(std::uint64_t target, Instant now) const;
 
+    // Returns the history of the target's responses. The table keeps the target while the caller holds the
+    // pointer.
+    std::shared_ptr<ResponseHistory> history(std::uint64_t target, Instant now);
+
     // Returns false only if no target is paused, so that the caller can skip outcome().
     bool any_unsplittable(Instant now) const { return now < last_pause_ends_; }
 
@@ -55,8 +62,10 @@ class SplitProofs {
         bool sent_too_few = false;
         Instant pause_ends{};
         Duration next_pause = kPauseMin;
+        std::shared_ptr<ResponseHistory> history = std::make_shared<ResponseHistory>();
     };
 
+    Proof& find_or_add(std::uint64_t target, Instant now);
     void make_room(Instant now);
 
     std::unordered_map<std::uint64_t, Proof> proofs_;

@@ -5,7 +5,6 @@
 #include "base/bytes.h"
 #include "filters/batch/batch_request.h"
 #include "filters/batch/batch_response.h"
-#include "filters/field_kinds.h"
 #include "proxy/layers/batch_parts.h"
 #include "proxy/request/worker_context.h"
 
@@ -44,7 +43,11 @@ Instant deadline_of_part(const Request& request) {
 
 BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
                          filters::BatchOutcome outcome, Instant began)
-    : layer_(layer), group_(group), began_(began), queued_size_(group ? parts.size() : 0) {
+    : layer_(layer),
+      group_(group),
+      history_(parts.front()->history),
+      began_(began),
+      queued_size_(group ? parts.size() : 0) {
     slots_.reserve(parts.size());
     for (Part* const part : parts) {
         part->enter(*this, outcome);
@@ -295,18 +298,18 @@ std::size_t BatchLayer::Batch::response_limit() const {
 void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     status_ = head.status;
     content_encoding_ = head.value_of("Content-Encoding");
+    if (slots_.size() > 1) {
+        fields_ = filters::fields_for_all_clients(head, *history_);
+    } else if (!passes_through()) {
+        fields_ = filters::fields_for_only_client(head);
+    }
+    line_hashes_ = filters::line_hashes(head);
+    history_->gives_sessions |= filters::gives_session(head, head_owner_->context);
+
     if (passes_through()) {
         copy_log_fields(*only_part().request);
         only_part().record_other_attempts();
         only_part().sink().on_head(head);
-        return;
-    }
-
-    for (const http::FieldRef& field : head.all()) {
-        if (field.dropped || field.id == http::FieldId::kTransferEncoding) continue;
-        const std::string_view name = head.name(field);
-        if (filters::is_for_every_client(name) || (slots_.size() == 1 && iequals(name, "Set-Cookie")))
-            fields_.emplace_back(name, head.value(field));
     }
 }
 
@@ -476,7 +479,9 @@ void BatchLayer::Batch::record_proof(bool split) {
 // Learns whether a target supports batches, by trying to split the response to a call with a single part. The
 // client gets that response unchanged either way.
 void BatchLayer::Batch::check_lone_response() {
-    if (status_ / 100 != 2 || body_truncated_ || !inflate_response()) return;
+    if (status_ / 100 != 2) return;
+    history_->headers.record(std::move(line_hashes_));
+    if (body_truncated_ || !inflate_response()) return;
     record_proof(layer_->splitter_.split(items(), response_body_).ok());
 }
 
@@ -488,6 +493,7 @@ void BatchLayer::Batch::split_response() {
     const bool positional =
         settings.format == BatchFormat::kJsonArray || settings.format == BatchFormat::kNdjson;
     if (status_ == 204 && positional && !settings.envelope) {
+        history_->headers.record(std::move(line_hashes_));
         deliver_to_all({}, {});
         return;
     }
@@ -505,6 +511,9 @@ void BatchLayer::Batch::split_response() {
             {.failure = Failure::kBatchResponse, .detail = split.error().message, .may_have_executed = true});
         return;
     }
+
+    if (std::ranges::all_of(split->parts, [](const auto& one) { return one.error.empty(); }))
+        history_->headers.record(std::move(line_hashes_));
 
     for (std::size_t i = 0; i < slots_.size(); ++i) {
         if (slots_[i].part == nullptr) continue;

@@ -168,12 +168,19 @@ void BatchLayer::on_timeout(Instant) {
 }
 
 void BatchLayer::send_from(const Ref<Group>& group) {
-    if (proofs_.any_unsplittable(worker_.loop().now())) {
+    // The parts of a group have the same credentials, so one part stands for all.
+    const bool may_get_sessions =
+        !group->waiting.empty() && group->waiting.begin()->second->may_get_session();
+    if (may_get_sessions || proofs_.any_unsplittable(worker_.loop().now())) {
         // The loop works on a copy, because a call that fails at once may cancel other parts.
         const auto waiting = group->waiting;
         for (const auto& [id, part] : waiting) {
-            if (group->waiting.contains(id) && proof_of(part->target) == BatchOutcome::kUnsplittable)
+            if (!group->waiting.contains(id)) continue;
+            if (may_get_sessions) {
+                part->skip_queue(BatchOutcome::kSession);
+            } else if (proof_of(part->target) == BatchOutcome::kUnsplittable) {
                 part->skip_queue(BatchOutcome::kUnsplittable);
+            }
         }
     }
 
@@ -287,12 +294,14 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
+    history = layer_->proofs_.history(target, loop().now());
     if (proof == BatchOutcome::kUnproven) {
         skip_queue(proof);
-        return;
+    } else if (may_get_session()) {
+        skip_queue(BatchOutcome::kSession);
+    } else {
+        queue(decision.rest);
     }
-
-    queue(decision.rest);
 }
 
 // Charges the item to the memory budget, or returns false if there is no room.

@@ -19,6 +19,7 @@
 //
 // In some formats, a batch looks like a single request. A target must then first prove that its 2xx responses
 // can be split (filters/batch/split_proofs.h). Until then each request is a batch of one, outside the queue.
+// So is each anonymous request to a target that gives sessions (filters/batch/batch_headers.h).
 #pragma once
 
 #include <cstdint>

@@ -2,11 +2,13 @@
 // and Part, and batch_call.cc implements Batch.
 #pragma once
 
+#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "base/member_timer.h"
+#include "filters/batch/batch_headers.h"
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/whole_body.h"
 
@@ -64,6 +66,8 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     // Sends the item in a batch of one, outside the queue.
     void skip_queue(filters::BatchOutcome why);
 
+    bool may_get_session() const { return filters::may_get_session(request->context, *history); }
+
     // Sets Request::other_attempt_sent. Call this before the sink gets the response headers.
     void record_other_attempts();
 
@@ -96,6 +100,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 
     // This hash identifies the request's target for proof_of().
     std::uint64_t target = 0;
+
+    // Holds what the target's responses had in common. It is set before the part joins a queue or a batch.
+    std::shared_ptr<filters::ResponseHistory> history;
 
   private:
     void cancel() override;
@@ -221,7 +228,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     // remaining part leave.
     void end_call();
 
-    using Fields = std::vector<std::pair<std::string, std::string>>;
+    using Fields = filters::BatchFields;
     std::string head_text(int status, std::string_view content_type, const Fields& own) const;
     void deliver_to_all(std::string_view content_type, std::string_view body);
     void fail_all(const Failed& failed);
@@ -234,6 +241,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
 
     const Ref<BatchLayer> layer_;
     const Ref<Group> group_;
+    const std::shared_ptr<filters::ResponseHistory> history_;
     std::vector<Slot> slots_;
 
     // Keeps alive the part's request into which the batch's head points.
@@ -261,6 +269,9 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
 
     // Holds the response headers that every part gets.
     Fields fields_;
+
+    // Describes all response headers, for the history.
+    std::vector<std::uint64_t> line_hashes_;
 
     std::string content_encoding_;
     std::string response_body_;

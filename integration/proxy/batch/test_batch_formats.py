@@ -61,7 +61,7 @@ def ask(sidecar, data):
 
 def accepts(exchange):
     """Sends a 2xx response that the sidecar can split for the request's batch format."""
-    doubles(exchange) if exchange.read_body().startswith(b"{") else exchange.reply(status=204, body=b"")
+    (doubles if exchange.read_body().startswith(b"{") else says(204, b"", FIELDS))(exchange)
 
 
 @contextlib.contextmanager

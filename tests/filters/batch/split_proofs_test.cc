@@ -1,5 +1,7 @@
 #include "filters/batch/split_proofs.h"
 
+#include <numeric>
+
 #include <gtest/gtest.h>
 
 namespace outrider::filters {
@@ -67,6 +69,29 @@ TEST_F(SplitProofsTest, AFullTableForgetsProofsBeforePauses) {
     for (std::uint64_t target = 1; target <= SplitProofs::kTargetsMax; ++target)
         proofs_.record(target, {.split = false}, now_);
     EXPECT_EQ(outcome(), BatchOutcome::kUnproven);
+}
+
+TEST_F(SplitProofsTest, AFullTableKeepsSessionsAndNeverForgetsAHistoryInUse) {
+    record({.split = true});
+    const auto in_use = proofs_.history(0, now_);
+    proofs_.history(1, now_)->gives_sessions = true;
+    for (std::uint64_t target = 2; target < 3 * SplitProofs::kTargetsMax; ++target)
+        proofs_.record(target, {.split = true}, now_);
+    EXPECT_TRUE(proofs_.history(1, now_)->gives_sessions);
+    for (std::uint64_t target = 2; target < 3 * SplitProofs::kTargetsMax; ++target)
+        proofs_.record(target, {.split = false}, now_);
+    EXPECT_FALSE(proofs_.history(1, now_)->gives_sessions);
+    EXPECT_EQ(proofs_.history(0, now_), in_use);
+    EXPECT_EQ(outcome(), BatchOutcome::kShared);
+}
+
+TEST(CommonHashes, KeepsABoundedNumber) {
+    std::vector<std::uint64_t> hashes(CommonHashes::kMax + 1);
+    std::iota(hashes.begin(), hashes.end(), std::uint64_t{0});
+    CommonHashes common;
+    common.record(hashes);
+    EXPECT_TRUE(common.contains(CommonHashes::kMax - 1));
+    EXPECT_FALSE(common.contains(CommonHashes::kMax));
 }
 
 }  // namespace

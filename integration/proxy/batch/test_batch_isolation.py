@@ -1,0 +1,112 @@
+"""Tests that a client of a batched call gets what is meant for it, and nothing of the other clients."""
+import json
+
+import pytest
+
+from harness.sidecar import request_bytes, wait_until
+from harness.traffic.batches import behind, waiting
+from harness.traffic.resilience import Gate, Subject, Turns, endpoints, wait_until_idle
+
+ARRAY = {"format": "json-array"}
+
+
+@pytest.fixture(scope="module")
+def subject():
+    one = Subject()
+    with one.sidecar:
+        yield one
+
+
+@pytest.fixture
+def serve(subject):
+    """Yields a function that configures batching with one call at a time, so that a test can collect requests
+    behind a gate."""
+    yield lambda app, batch, **more: subject.serve(app.port, batch={"max_in_flight": 1, **batch}, **more)
+    wait_until_idle(subject.sidecar)
+
+
+def json_bytes(value, fields=()):
+    return request_bytes(method="POST", fields=[("Content-Type", "application/json"), *fields],
+                         body=json.dumps(value).encode())
+
+
+def ask(sidecar, data):
+    with sidecar.client() as client:
+        return client.request(data, b"POST")
+
+
+def queued(sidecar, app, gate, requests, first):
+    """Returns the responses to `requests`, which wait together until `gate` lets the call of `first` end."""
+    with behind(sidecar, app, requests, first) as (leader, clients):
+        gate.open()
+        leader.response(b"POST")
+        return [client.response(b"POST") for client in clients]
+
+
+# ---- response headers --------------------------------------------------------------------------------------
+
+
+def greets(header):
+    """Returns a script that echoes an array. It names each item that is a string in a `header`."""
+    def respond(exchange):
+        names = [item.encode() for item in json.loads(exchange.read_body()) if isinstance(item, str)]
+        exchange.reply(body=exchange.request.body,
+                       fields=[(b"X-Version", b"3"), *((header, b"of=" + name) for name in names)])
+
+    return respond
+
+
+def test_a_shared_call_passes_on_only_the_headers_that_never_varied(serve):
+    script = greets(b"X-Receipt")
+    with endpoints(Turns(gate := Gate(script), script)) as (app,):
+        sidecar = serve(app, ARRAY)
+        responses = queued(sidecar, app, gate, [json_bytes("ann"), json_bytes(2)], json_bytes(0))
+        assert [(one.body, one.one("x-version"), one.one("x-receipt")) for one in responses] == [
+            (b'"ann"', b"3", None), (b"2", b"3", None)]
+        assert ask(sidecar, json_bytes("bob")).one("x-receipt") == b"of=bob"
+
+
+@pytest.mark.parametrize("status", [200, 400])
+def test_a_header_does_not_become_common_because_its_item_is_resent(serve, status):
+    def fails(exchange):
+        exchange.read_body()
+        exchange.reply(status, b"[]", [(b"X-Receipt", b"of=ann")])
+
+    def unavailable(exchange):
+        exchange.reply(503)
+
+    with endpoints(Turns(gate := Gate(unavailable), fails, greets(b"X-Receipt"))) as (app,):
+        sidecar = serve(app, ARRAY, safe=True)
+        responses = queued(sidecar, app, gate, [json_bytes(item) for item in ("ann", 2, 3, 4)], json_bytes(0))
+        assert [(one.status, one.one("x-receipt")) for one in responses] == [(200, None)] * 4
+        assert app.requests[2].body == b'["ann",2]'
+
+
+@pytest.mark.parametrize("header", ["Set-Cookie", "X-Login-Token"])
+def test_anonymous_clients_stop_sharing_calls_once_one_gets_a_session(serve, subject, header):
+    script = greets(header.encode())
+    with endpoints(Turns(gate := Gate(script), later := Gate(script))) as (app,):
+        sidecar = serve(app, ARRAY)
+        with behind(sidecar, app, [json_bytes("bob"), json_bytes(2)], json_bytes("ann")) as (first, clients):
+            gate.open()
+            assert first.response().one(header) == b"of=ann"
+            first.send(json_bytes("eve"))
+            wait_until(lambda: later.waiting == 3)
+            assert waiting(sidecar) == 0
+            later.open()
+            assert [one.response().one(header) for one in (*clients, first)] == [b"of=bob", None, b"of=eve"]
+        assert sorted(one.body for one in app.requests[1:]) == [b'["bob"]', b'["eve"]', b"[2]"]
+        assert subject.counted("outrider_batch_requests_total", outcome="session") == 3
+
+
+@pytest.mark.parametrize("more, fields", [({"safe": True}, []), ({}, [("Authorization", "backend")])],
+                         ids=["safe", "credentials"])
+def test_the_cookie_of_a_load_balancer_does_not_end_batching(serve, more, fields):
+    script = greets(b"Set-Cookie")
+    with endpoints(Turns(script, gate := Gate(script), script)) as (app,):
+        sidecar = serve(app, ARRAY, **more)
+        assert ask(sidecar, json_bytes("guest")).one("set-cookie") == b"of=guest"
+        first, *requests = (json_bytes(name, fields) for name in "abc")
+        responses = queued(sidecar, app, gate, requests, first)
+        assert [one.all("set-cookie") for one in responses] == [[], []]
+        assert app.requests[-1].body == b'["b","c"]'
