@@ -42,8 +42,9 @@ inline constexpr BatchOutcomeText kBatchOutcomes[] = {
     {"lone", "no other request was waiting"},
     {"differs", "concurrent requests differed in a header, the path, the query or the rest of the body"},
     {"unproven",
-     "no request with this path and query had received a 2xx yet; if a parameter differs in each request, "
-     "see batch.ignore_query"},
+     "no request with this path, query and rest of the body had received a 2xx yet; if a parameter differs "
+     "in "
+     "each request, see batch.ignore_query"},
     {"unsplittable", "the server has sent a 2xx for this path and query that batch.format cannot split"},
     {"session",
      "the server gives cookies or tokens to anonymous clients, and a shared call cannot tell whose they are; "

@@ -254,7 +254,7 @@ std::string BatchSplitter::Part::joined() const {
 }
 
 Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* const> items,
-                                                  std::string_view response) {
+                                                  std::string_view response, ResponseHistory& history) {
     surplus_ = 0;
     if (response.size() > limits_.response_bytes_max.value) return Error{"the batch response is too large"};
     switch (shape_.format) {
@@ -265,7 +265,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* con
         case BatchFormat::kJsonRpc:
             return split_rpc(json_->hold(trim_json(response)), items);
         case BatchFormat::kJsonField:
-            return split_field(json_->hold(trim_json(response)), items);
+            return split_field(json_->hold(trim_json(response)), items, history.members);
         case BatchFormat::kLines:
         case BatchFormat::kInflux:
             break;

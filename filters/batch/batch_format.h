@@ -30,6 +30,10 @@
 //   * Even a response to a single member is rejected as unsplittable if it contains a second array with one
 //     element per item. In a shared call, every member would see that whole array, including other clients'
 //     data.
+//   * All other values in the response are copied to each member, and may quote an item, as a list of errors
+//     does. A response is therefore unsplittable if it has a value where an earlier response had none, or if
+//     an array differs. So it is if a string differs, and has whitespace or is also in an item. Other values,
+//     such as ids and timings, may differ. Null, "" and [] count as no value.
 //   * Each number in the response's top-level property "usage" is divided among the members, in proportion to
 //     the bytes of their items. The shares add up to the whole.
 //   * `renumber` names the property of a result that holds the index of its item. That index is rewritten to
@@ -75,6 +79,7 @@
 #include "base/policy_kinds.h"
 #include "base/result.h"
 #include "base/units.h"
+#include "filters/batch/response_history.h"
 #include "filters/batch_outcome.h"
 
 namespace outrider {
@@ -197,7 +202,11 @@ class BatchSplitter {
 
     // Splits the body of a 2xx response to batch_body(format, items) into one Part for each item. An error
     // means that no member gets a response, and is a sentence about the whole call.
-    Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response);
+    //
+    // json-field compares the response with `history`, and then records it there. All calls that use one
+    // history must have the same Decision::rest.
+    Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response,
+                        ResponseHistory& history);
 
     // Returns how many more results than items the last split() found in json-field; too few give a negative
     // number. Returns 0 in other formats, and if the response had no array of results.
@@ -208,7 +217,8 @@ class BatchSplitter {
     Result<Parts> split_array(std::string_view held, std::size_t items);
     Result<Parts> split_ndjson(std::string_view held, std::size_t items);
     Result<Parts> split_rpc(std::string_view held, std::span<const BatchItem* const> items);
-    Result<Parts> split_field(std::string_view held, std::span<const BatchItem* const> items);
+    Result<Parts> split_field(std::string_view held, std::span<const BatchItem* const> items,
+                              CommonHashes& members);
 
     BatchShape shape_;
     FormatLimits limits_;

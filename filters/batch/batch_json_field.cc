@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <charconv>
 
+#include <xxhash.h>
+
 #include "base/json/reader.h"
 #include "filters/batch/batch_format.h"
 
@@ -96,6 +98,95 @@ bool has_other_array(dom::element value, std::string_view text, std::string_view
     }
     return false;
 }
+
+// Compares the values that all clients of a call would get with those of earlier responses. A value has one
+// hash for its place in the response. A string or an array has a second one that also covers its content.
+class CopiedValues {
+  public:
+    // Leaves room for both hashes of each value.
+    static constexpr std::size_t kMax = CommonHashes::kMax / 2;
+
+    CopiedValues(std::string_view results, std::span<const BatchItem* const> items, CommonHashes& earlier)
+        : results_(results), items_(items), earlier_(earlier) {}
+
+    // Records the response. Returns false if one of its values may be about an item.
+    bool record(dom::element root, std::string_view text) {
+        root_ = text;
+        add(root, text, /*place=*/0, /*in_usage=*/false);
+        earlier_.record(std::move(hashes_));
+        return usual_;
+    }
+
+  private:
+    static std::uint64_t extend(std::uint64_t hash, std::string_view text) {
+        return XXH3_64bits_withSeed(text.data(), text.size(), hash);
+    }
+
+    // The recursion is bounded, because JsonReader limits the nesting depth.
+    void add(dom::element value, std::string_view text, std::uint64_t place, bool in_usage) {
+        if (text.data() == results_.data() || value.is_null()) return;
+        if (dom::object object; value.get(object) == simdjson::SUCCESS) {
+            JsonSlices slices(text);
+            for (const dom::key_value_pair pair : object) {
+                const std::string_view child = slices.next();
+                const bool is_usage =
+                    text.data() == root_.data() && pair.key == "usage" && !encloses(child, results_);
+                add(pair.value, child, extend(place, pair.key), in_usage || is_usage);
+            }
+        } else if (std::string_view string; value.get(string) == simdjson::SUCCESS) {
+            if (string.empty()) return;
+            add_place(place);
+            if (!add_content(place, text) && usual_)
+                usual_ = string.find_first_of(" \t\r\n") == std::string_view::npos && !is_in_items(text);
+        } else if (!in_usage) {
+            // usage_share() divides the numbers in `usage`, and empties its arrays.
+            add_array_or_scalar(value, text, place);
+        }
+    }
+
+    void add_array_or_scalar(dom::element value, std::string_view text, std::uint64_t place) {
+        dom::array array;
+        if (value.get(array) != simdjson::SUCCESS) {
+            add_place(place);
+        } else if (encloses(text, results_)) {
+            JsonSlices slices(text);
+            for (const dom::element child : array) {
+                place = extend(place, ",");
+                add(child, slices.next(), place, /*in_usage=*/false);
+            }
+        } else if (array.size() != 0) {
+            add_place(place);
+            if (!add_content(place, text)) usual_ = false;
+        }
+    }
+
+    void add_place(std::uint64_t place) {
+        hashes_.push_back(place);
+        ++count_;
+        if (count_ > kMax || !earlier_.allows(place)) usual_ = false;
+    }
+
+    // Returns false if an earlier response had other content in this place.
+    bool add_content(std::uint64_t place, std::string_view text) {
+        hashes_.push_back(extend(place, text));
+        return earlier_.allows(hashes_.back());
+    }
+
+    // `string` includes its quotes.
+    bool is_in_items(std::string_view string) const {
+        return std::ranges::any_of(items_, [&](const BatchItem* item) {
+            return item->piece().find(string) != std::string_view::npos;
+        });
+    }
+
+    const std::string_view results_;
+    const std::span<const BatchItem* const> items_;
+    CommonHashes& earlier_;
+    std::string_view root_;
+    std::vector<std::uint64_t> hashes_;
+    std::size_t count_ = 0;
+    bool usual_ = true;
+};
 
 // Locates one client's items among the `total` bytes of all items of the call.
 struct ItemBytes {
@@ -219,7 +310,8 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
 }
 
 Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
-                                                        std::span<const BatchItem* const> items) {
+                                                        std::span<const BatchItem* const> items,
+                                                        CommonHashes& members) {
     const auto root = json_->parse(held, NonFinite::kAccepted);
     if (!root) return Error{"the batch response cannot be read: " + json_->error()};
     const JsonMember found = member_at({.element = *root, .text = held, .count = 1}, shape_.results);
@@ -244,6 +336,9 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     // would eventually match the number of items by chance.
     if (items.size() == 1 && has_other_array(*root, held, found.text, count))
         return Error{"the batch response has a second array with one element for each item"};
+
+    if (!CopiedValues(found.text, items, members).record(*root, held))
+        return Error{"the batch response has data beside its results that may be about one client's items"};
 
     auto [before, after] = frame_of(object, held, found.text);
     Parts parts;

@@ -21,6 +21,9 @@ class CommonHashes {
 
     bool contains(std::uint64_t hash) const { return common_ && std::ranges::binary_search(*common_, hash); }
 
+    // Returns false if an earlier response lacked the hash.
+    bool allows(std::uint64_t hash) const { return !common_ || contains(hash); }
+
     void record(std::vector<std::uint64_t> hashes) {
         std::ranges::sort(hashes);
         if (common_) {
@@ -41,6 +44,9 @@ struct ResponseHistory {
     // Holds the header lines of the 2xx responses (batch_headers.h) that gave each client its result. The
     // items of any other response may be sent again, and a header about one of them would then seem common.
     CommonHashes headers;
+
+    // Holds what the responses of json-field had beside their results (batch_format.h).
+    CommonHashes members;
 
     // True once the target has given a session to an anonymous client.
     bool gives_sessions = false;

@@ -1,5 +1,6 @@
-// Remembers which targets can be batched. A target is a hash of host, path and query. A target is "proven"
-// once it has returned a 2xx response that the route's batch format can split.
+// Remembers which targets can be batched. A target is a hash of host, path, query and, for json-field, the
+// body without its items. A target is "proven" once it has returned a 2xx response that the route's batch
+// format can split.
 //
 // After a 2xx that cannot be split, batching for the target is paused, and its requests are sent alone:
 //   * On a safe route, such a response costs only a second call. The pause is therefore temporary, and the

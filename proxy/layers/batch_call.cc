@@ -465,8 +465,8 @@ bool BatchLayer::Batch::inflate_response() {
     return true;
 }
 
-// Records for each part's target (host, path and query) whether the response could be split. Call this
-// directly after BatchSplitter::split(), which sets surplus().
+// Records for each part's target whether the response could be split. Call this directly
+// after BatchSplitter::split(), which sets surplus().
 void BatchLayer::Batch::record_proof(bool split) {
     const filters::SplitProofs::Response response{.split = split,
                                                   .shared = slots_.size() > 1,
@@ -482,7 +482,7 @@ void BatchLayer::Batch::check_lone_response() {
     if (status_ / 100 != 2) return;
     history_->headers.record(std::move(line_hashes_));
     if (body_truncated_ || !inflate_response()) return;
-    record_proof(layer_->splitter_.split(items(), response_body_).ok());
+    record_proof(layer_->splitter_.split(items(), response_body_, *history_).ok());
 }
 
 void BatchLayer::Batch::split_response() {
@@ -499,7 +499,7 @@ void BatchLayer::Batch::split_response() {
     }
 
     inflate_response();
-    const auto split = layer_->splitter_.split(items(), response_body_);
+    const auto split = layer_->splitter_.split(items(), response_body_, *history_);
     if (settings.keeps_format()) record_proof(split.ok());
     if (!split && slots_.size() > 1 && request_->route->settings->safe) {
         send_halves();

@@ -276,9 +276,11 @@ void BatchLayer::Part::on_whole_body() {
     // A body may hold a single string instead of an array of items. The server's response may then have no
     // array either, unless the server numbers its results (`renumber`). So treat requests with a single
     // string as a separate target. The layer then learns separately whether their responses can be split.
+    // The rest of the body is part of the target too, because it may select a model with other responses.
     target = filters::key_hash(
-        fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
-                    context.authority, filters::without_parameters(context.target, settings.ignore_query)));
+        fmt::format("{} {} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
+                    context.authority, filters::without_parameters(context.target, settings.ignore_query),
+                    decision.rest));
     const BatchOutcome proof = layer_->proof_of(target);
     if (proof == BatchOutcome::kUnsplittable) {
         send_alone(proof);

@@ -9,7 +9,7 @@
 //     time left.
 //   * A "group" is a set of parts that may share a call. Each group has one queue, which limits its
 //     calls in flight.
-//   * A "target" is a host, a path and a query.
+//   * A "target" is a host, a path and a query. In json-field, it includes the body without its items.
 //
 // Calls are sent at the end of each event loop iteration, so that requests that arrive in the same iteration
 // share a call.

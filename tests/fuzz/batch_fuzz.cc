@@ -66,7 +66,10 @@ void check_joined(const BatchShape& shape, std::string_view body, BatchAdmission
     require(again.fit == BatchFit::kMember && again.item.count == 2 * item.count + 1, "the counts add up");
     require(again.rest == decision.rest, "a call has the rest of its first member");
     if (shape.format != BatchFormat::kJsonField || !shape.renumber.empty()) return;
-    const auto parts = splitter.split(items, call);  // an echoed call
+    ResponseHistory history;
+    const auto parts = splitter.split(items, call, history);  // an echoed call
+    // A value beside the items takes at least two bytes, so a short body cannot have too many of them.
+    if (!parts && body.size() > CommonHashes::kMax) return;
     require(parts.ok(), "a call comes apart");
     require(admission.decide(parts->parts[1].joined()).item.piece() == other.piece(),
             "a member leaves the others as they are");
@@ -86,7 +89,8 @@ void check_member(BatchFormat format, std::string_view body, BatchAdmission& adm
     const std::vector<const BatchItem*> items{&other, &item, &other};
     const std::string call = batch_body(format, items);
     BatchSplitter splitter({format}, kLimits);
-    const auto parts = splitter.split(items, call);  // an echoed call
+    ResponseHistory history;
+    const auto parts = splitter.split(items, call, history);  // an echoed call
     require(parts.ok() && parts->parts.size() == 3, "a call comes apart");
     require(parts->parts[0].joined() == other.text && parts->parts[2].joined() == other.text,
             "a member leaves the others as they are");
@@ -102,7 +106,8 @@ void check_response(BatchFormat format, std::size_t members, std::string_view re
                     BatchAdmission& admission, BatchSplitter& splitter) {
     const BatchItem item = valid_item(format, admission);
     const std::vector<const BatchItem*> items(members, &item);
-    const auto parts = splitter.split(items, response);
+    ResponseHistory history;
+    const auto parts = splitter.split(items, response, history);
     if (!parts) {
         require(!parts.error().message.empty(), "a failure has a sentence");
         return;

@@ -137,7 +137,7 @@ def test_a_call_keeps_the_query_with_any_path(serve, batch, more, target):
     ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 2000), "too_large"),
     ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 1024), "too_large"),
     (INFLUX, write_bytes(b"m v=1 1\nm v=2", "/write?precision=s"), "timestamp"),
-    (FIELD, instances(1, model="other"), "differs"),
+    (FIELD, instances(1, model="other"), "unproven"),
     (FIELD, write_bytes(b'{"instances": "one text"}'), "unproven"),
     (FIELD, write_bytes(b"{"), "body"),
 ], ids=lambda value: value if isinstance(value, str) else "")

@@ -8,6 +8,7 @@ from harness.traffic.batches import behind, waiting
 from harness.traffic.resilience import Gate, Subject, Turns, endpoints, wait_until_idle
 
 ARRAY = {"format": "json-array"}
+FIELD = {"format": "json-field", "items": "/in", "results": "/out"}
 
 
 @pytest.fixture(scope="module")
@@ -110,3 +111,41 @@ def test_the_cookie_of_a_load_balancer_does_not_end_batching(serve, more, fields
         responses = queued(sidecar, app, gate, requests, first)
         assert [one.all("set-cookie") for one in responses] == [[], []]
         assert app.requests[-1].body == b'["b","c"]'
+
+
+# ---- members beside the results ----------------------------------------------------------------------------
+
+
+def measures(exchange):
+    """Returns the length of each text, and a warning for each text that is longer than two letters."""
+    request = json.loads(exchange.read_body())
+    reply = {"out": [len(text) for text in request["in"]], "id": f"call-{len(exchange.request.body)}",
+             "units": [request.get("unit"), "or", "none"],
+             "warnings": [f"{text} is long" for text in request["in"] if len(text) > 2]}
+    exchange.reply(body=json.dumps(reply).encode())
+
+
+@pytest.mark.parametrize("safe", [False, True])
+def test_a_warning_about_one_item_reaches_no_other_client(serve, safe):
+    with endpoints(Turns(measures, gate := Gate(measures), measures)) as (app,):
+        sidecar = serve(app, FIELD, safe=safe)
+        ask(sidecar, first := json_bytes({"in": ["a"]}))
+        requests = [json_bytes({"in": [text]}) for text in ("b", "mine")]
+        short, long = queued(sidecar, app, gate, requests, first)
+        assert b"mine" not in short.body
+        if safe:
+            assert [json.loads(one.body)["warnings"] for one in (short, long)] == [[], ["mine is long"]]
+        else:
+            assert (short.status, long.status, len(app.requests)) == (502, 502, 3)
+        assert json.loads(ask(sidecar, json_bytes({"in": ["next"]})).body)["warnings"] == ["next is long"]
+
+
+def test_responses_are_compared_only_for_requests_that_are_equal_outside_their_items(serve):
+    with endpoints(Turns(measures, measures, gate := Gate(measures), measures)) as (app,):
+        sidecar = serve(app, FIELD)
+        for unit in ("bytes", "letters"):
+            ask(sidecar, json_bytes({"in": ["a"], "unit": unit}))
+        first, *requests = (json_bytes({"in": [text], "unit": "letters"}) for text in ("a", "b", "cd"))
+        bodies = [json.loads(one.body) for one in queued(sidecar, app, gate, requests, first)]
+        assert [(one["out"], one["units"][0]) for one in bodies] == [([1], "letters"), ([2], "letters")]
+        assert len(app.requests) == 4

@@ -38,7 +38,8 @@ struct Call {
     std::string body() const { return batch_body(shape.format, pointers); }
     Result<BatchSplitter::Parts> split(std::string_view response, bool envelope = false) {
         shape.envelope = envelope;
-        return splitter.emplace(shape).split(pointers, response);
+        if (!remembers) history = {};
+        return splitter.emplace(shape).split(pointers, response, history);
     }
     // Returns "status body" for each part of a call that got a 200, or "error: …".
     std::vector<std::string> parts(std::string_view response, bool envelope = false) {
@@ -56,6 +57,10 @@ struct Call {
     std::vector<BatchItem> items;
     std::vector<const BatchItem*> pointers;
     std::optional<BatchSplitter> splitter;
+
+    // If false, each response is the first of its target.
+    bool remembers = false;
+    ResponseHistory history;
 };
 
 // --- admission --------------------------------------------------------------------------------------------
@@ -228,8 +233,9 @@ TEST(BatchSplitter, MismatchedArrayFailsTheCall) {
     EXPECT_THAT(call.parts("<html>"), ElementsAre(HasSubstr("whole: ")));
     EXPECT_THAT(call.parts("[1,\"\xff\"]"), ElementsAre(HasSubstr("UTF-8")));
     BatchSplitter small({kArray}, {.response_bytes_max = {8}});
-    EXPECT_TRUE(small.split(call.pointers, "[100,20]").ok());
-    EXPECT_THAT(small.split(call.pointers, "[100,200]").error().message, HasSubstr("too large"));
+    EXPECT_TRUE(small.split(call.pointers, "[100,20]", call.history).ok());
+    EXPECT_THAT(small.split(call.pointers, "[100,200]", call.history).error().message,
+                HasSubstr("too large"));
 }
 
 TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOneWithItsId) {
@@ -419,6 +425,68 @@ TEST(BatchJsonField, MismatchedResponseFailsTheCall) {
           R"({"out":[1,2,3],"out":[4,5,6]})", R"({"out":[1,2,3NaN]})", R"({"out":[1,2,3])"}) {
         EXPECT_THAT(call.parts(response), ElementsAre(HasSubstr("whole: "))) << response;
     }
+}
+
+// Returns whether the last response can be split. Each string lists the members beside a response's results.
+bool splits_after(const std::vector<std::string>& responses) {
+    Call call(field_shape(), {R"({"in":[1]})", R"({"in":[{"name":"item"}]})"});
+    call.remembers = true;
+    bool split = false;
+    for (const std::string& members : responses)
+        split = call.split(R"({"out":[1,2])" + std::string(members.empty() ? "" : ",") + members + "}").ok();
+    return split;
+}
+
+TEST(BatchJsonField, AMemberThatMayQuoteAnItemMakesTheResponseUnsplittable) {
+    const std::vector<std::string> rows[] = {
+        {"", R"("errors":["a"])"},
+        {"", R"("failed":1)"},
+        {R"("errors":[])", R"("errors":["a"])"},
+        {R"("errors":["a"])", R"("errors":["b"])"},
+        {R"("errors":{})", R"("errors":{"a":true})"},
+        {R"("error":null)", R"("error":"a")"},
+        {R"("error":"")", R"("error":"a")"},
+        {R"("note":"ok")", R"("note":"bad a")"},
+        {R"("m":{"note":"bad a"})", R"("m":{"note":"bad b"})"},
+        {R"("note":"a\nb")", R"("note":"a\nc")"},
+        {R"("last":"other")", R"("last":"item")"},
+        {R"("m":{"id":1})", R"("n":{"id":1})"},
+        {R"("usage":{"n":1})", R"("usage":{"n":1,"cut":"a"})"},
+        {R"("bad":"a")", "", R"("bad":"b")"},
+        {"", R"("errors":["a"])", R"("errors":["a"])"},
+    };
+    for (const auto& responses : rows)
+        EXPECT_FALSE(splits_after(responses)) << testing::PrintToString(responses);
+}
+
+TEST(BatchJsonField, IdsTimingsAndConstantsDoNotMakeAResponseUnsplittable) {
+    const std::vector<std::string> rows[] = {
+        {R"("id":"a-1","ms":1.5,"hit":true)", R"("hit":false,"ms":2,"id":"b-2")"},
+        {R"("labels":["a"],"by":"our model")", R"("labels":["a"],"by":"our model")"},
+        {R"("kind":"item")", R"("kind":"item")"},
+        {R"("warnings":["a"])", ""},
+        {"", R"("warnings":[],"error":null,"note":"","more":{})"},
+        {R"("usage":{"n":1})", R"("usage":{"n":2,"cached":{"n":1},"each":[1,1]})"},
+        {"", R"("errors":["a"])", ""},
+    };
+    for (const auto& responses : rows)
+        EXPECT_TRUE(splits_after(responses)) << testing::PrintToString(responses);
+}
+
+TEST(BatchJsonField, TheArraysAroundTheResultsAreComparedToo) {
+    Call call({.format = BatchFormat::kJsonField, .items = "/in", .results = "/a/0/out"}, {R"({"in":[1]})"});
+    call.remembers = true;
+    EXPECT_TRUE(call.split(R"({"a":[{"out":[1],"id":1}]})").ok());
+    EXPECT_TRUE(call.split(R"({"a":[{"out":[2],"id":2}]})").ok());
+    EXPECT_FALSE(call.split(R"({"a":[{"out":[2]},{"id":2}]})").ok());
+}
+
+TEST(BatchJsonField, AResponseWithMoreMembersThanCanBeRememberedIsUnsplittable) {
+    std::string members = R"("0":1)";
+    for (std::size_t i = 1; i < 128; ++i)
+        members += ",\"" + std::to_string(i) + "\":1";
+    EXPECT_TRUE(splits_after({members, members}));
+    EXPECT_FALSE(splits_after({members + R"(,"last":1)"}));
 }
 
 TEST(BatchJsonField, RenumberMatchesResultsInAnyOrder) {
