@@ -40,7 +40,10 @@ struct BatchOutcomeText {
 inline constexpr BatchOutcomeText kBatchOutcomes[] = {
     {"shared", ""},
     {"lone", "no other request was waiting"},
-    {"differs", "concurrent requests differed in a header, the path, the query or the rest of the body"},
+    {"differs",
+     "concurrent requests differed in the client's address, a header, the path, the query or the rest of the "
+     "body; if the service does not use the address, set headers.request.remove = [\"X-Forwarded-For\", "
+     "\"X-Real-IP\", \"Forwarded\"] on the route"},
     {"unproven",
      "no request with this path, query and rest of the body had received a 2xx yet; if a parameter differs "
      "in "

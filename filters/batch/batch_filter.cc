@@ -3,14 +3,15 @@
 //
 // A batched call carries the headers of just one of its requests, so requests share a call only if all their
 // forwarded headers are equal. Two kinds of headers are not compared: per-request headers (ID, trace,
-// deadline, idempotency key), and headers that the batched call replaces. The client's address is compared
-// only if a trusted proxy reports it.
+// deadline, idempotency key), and headers that the batched call replaces. Later filters write the client's
+// address, so the batch layer compares it (append_addresses() in batch_headers.h).
 #include <algorithm>
 #include <iterator>
 #include <string>
 
 #include "base/bytes.h"
 #include "base/http/field_names.h"
+#include "filters/batch/batch_headers.h"
 #include "filters/batch/batch_request.h"
 #include "filters/field_kinds.h"
 #include "filters/filter.h"
@@ -54,7 +55,6 @@ bool is_per_request_field(const Context& context, const http::FieldRef& field) {
             return true;
         case http::FieldId::kContentType:
             return !context.route->batch->keeps_format();
-        case http::FieldId::kXForwardedFor:
         case http::FieldId::kXForwardedProto:
             return !context.trusts_address_and_scheme();  // not passed on
         case http::FieldId::kXForwardedHost:
@@ -122,16 +122,13 @@ BatchOutcome set_batch_group(Context& context) {
             if (codings > 1 || !can_inflate(request.value(field))) return BatchOutcome::kEncoding;
         }
 
-        if (field.dropped || is_per_request_field(context, field)) continue;
+        if (field.dropped || is_address_field(name) || is_per_request_field(context, field)) continue;
         if (iequals(name, "Baggage")) {
             // Ignore Sentry's entries, which only describe the trace. Compare all other entries, because they
             // may name a tenant.
             for_each_list_element(request.value(field), [&](std::string_view member) {
                 if (!member.starts_with("sentry-")) add("baggage", member);
             });
-        } else if (is_passed(context, field) && !context.from_balancer &&
-                   field_kind(name) == FieldKind::kAddress) {
-            if (iequals(name, "Forwarded")) add("forwarded", split_forwarded(request.value(field)).rest);
         } else {
             add(to_lower(name), request.value(field));
         }

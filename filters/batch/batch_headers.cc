@@ -1,6 +1,7 @@
 #include "filters/batch/batch_headers.h"
 
 #include <algorithm>
+#include <iterator>
 
 #include <xxhash.h>
 
@@ -49,7 +50,7 @@ bool is_anonymous(const Context& context) {
         const std::string_view name = request.name(field);
         return !field.dropped && field.id != http::FieldId::kOutrider &&
                field_kind(name) == FieldKind::kCredential && !iequals(name, "Cookie") &&
-               !http::is_client_address_field(name) && !(idempotency && idempotency->key_in_field(name));
+               !is_address_field(name) && !(idempotency && idempotency->key_in_field(name));
     };
     return context.caller.empty() && std::ranges::none_of(request.all(), names_caller);
 }
@@ -79,6 +80,25 @@ BatchFields fields_where(const http::ResponseHead& head, Wanted wanted) {
 }
 
 }  // namespace
+
+bool is_address_field(std::string_view name) {
+    return http::is_client_address_field(name) || iequals(name, "X-Forwarded-For") ||
+           iequals(name, "Forwarded");
+}
+
+void append_addresses(std::string& out, const Context& context) {
+    // A header cannot contain a line break, so the text is unambiguous.
+    const auto append = [&out](std::string_view name, std::string_view value) {
+        if (!is_address_field(name)) return;
+        std::ranges::transform(name, std::back_inserter(out), ascii_lower);
+        out.append(":").append(value).append("\n");
+    };
+    for (const http::FieldRef& field : context.request->all())
+        if (!field.dropped) append(context.request->name(field), context.request->value(field));
+    for (const http::Field& field : context.edits.added.all())
+        append(field.name, field.value);
+    out.push_back('\n');
+}
 
 BatchFields fields_for_only_client(const http::ResponseHead& head) {
     return fields_where(head, [](std::string_view name, std::string_view) {

@@ -18,6 +18,14 @@ namespace outrider::filters {
 
 using BatchFields = std::vector<std::pair<std::string, std::string>>;
 
+// Returns true for a request header that holds a client's address.
+bool is_address_field(std::string_view name);
+
+// Appends the address headers that the service would receive for this request. Requests may share a call only
+// if they append the same text. Call this after all filters, because they drop, add and rewrite those
+// headers.
+void append_addresses(std::string& out, const Context& context);
+
 // Returns the headers of a call's response that its client gets, if the call had only one.
 BatchFields fields_for_only_client(const http::ResponseHead& head);
 

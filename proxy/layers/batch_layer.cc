@@ -345,8 +345,9 @@ void BatchLayer::Part::send_alone(BatchOutcome why) {
 void BatchLayer::Part::queue(std::string_view rest) {
     // The length prefix makes the key unambiguous, so that a header value cannot be mistaken for part of
     // `rest`.
-    group_ = layer_->group_for(
-        std::to_string(rest.size()).append(":").append(rest).append(request->context.batch_group));
+    std::string key = std::to_string(rest.size()).append(":").append(rest);
+    filters::append_addresses(key, request->context);
+    group_ = layer_->group_for(std::move(key.append(request->context.batch_group)));
     if (!group_) {
         send_alone(BatchOutcome::kFull);
         return;

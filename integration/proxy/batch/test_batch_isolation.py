@@ -1,11 +1,13 @@
 """Tests that a client of a batched call gets what is meant for it, and nothing of the other clients."""
+import contextlib
 import json
 
 import pytest
 
 from harness.sidecar import request_bytes, wait_until
 from harness.traffic.batches import behind, waiting
-from harness.traffic.resilience import Gate, Subject, Turns, endpoints, wait_until_idle
+from harness.traffic.resilience import Gate, Subject, Turns, echo, endpoints, wait_until_idle
+from harness.wire import RawClient
 
 ARRAY = {"format": "json-array"}
 FIELD = {"format": "json-field", "items": "/in", "results": "/out"}
@@ -149,3 +151,33 @@ def test_responses_are_compared_only_for_requests_that_are_equal_outside_their_i
         bodies = [json.loads(one.body) for one in queued(sidecar, app, gate, requests, first)]
         assert [(one["out"], one["units"][0]) for one in bodies] == [([1], "letters"), ([2], "letters")]
         assert len(app.requests) == 4
+
+
+# ---- addresses ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("removed, expected", [
+    ([], [(b"[0]", b"127.0.0.1"), (b"[1]", b"127.0.0.2"), (b"[2,4]", b"127.0.0.1"), (b"[3]", b"127.0.0.2")]),
+    (["X-Forwarded-For"], [(b"[0]", None), (b"[1,2,3,4]", None)])], ids=["forwarded", "removed"])
+def test_the_service_sees_no_item_under_another_clients_address(serve, removed, expected):
+    with endpoints(gate := Gate(echo)) as (app,), contextlib.ExitStack() as stack:
+        sidecar = serve(app, ARRAY, headers={"request": {"remove": removed}})
+        clients = [stack.enter_context(RawClient(sidecar.port, source=f"127.0.0.{1 + number % 2}"))
+                   for number in range(5)]
+        for number, client in enumerate(clients):
+            client.send(json_bytes(number))
+            wait_until(lambda: len(app.requests) + waiting(sidecar) == number + 1)
+        gate.open()
+        assert [json.loads(client.response().body) for client in clients] == [0, 1, 2, 3, 4]
+        assert sorted((one.body, one.one("x-forwarded-for")) for one in app.requests) == expected
+
+
+def test_the_report_says_how_clients_at_different_addresses_can_share_calls(subject):
+    with endpoints(gate := Gate(echo)) as (app,), contextlib.ExitStack() as stack:
+        sidecar = subject.serve(app.port, batch=ARRAY, route_name="addresses")
+        for number in range(1, 4):
+            stack.enter_context(RawClient(sidecar.port, source=f"127.0.0.{number}")).send(json_bytes(number))
+            wait_until(lambda: gate.waiting == number)
+        reason = sidecar.json("/routes")["routes"][0]["batch"]["alone_reason"]
+        gate.open()
+    assert 'headers.request.remove = ["X-Forwarded-For"' in reason

@@ -114,8 +114,10 @@ def send_crowd(shop, method):
     shop.send(Order("ann", "oil", method))
 
 
-# With one call at a time, the other orders queue up behind the slow call.
-@feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1}})
+# With one call at a time, the other orders queue up behind the slow call. The proxy's Forwarded header has
+# the port of each connection, which would keep even one user's orders apart.
+@feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1},
+                "headers": {"request": {"remove": ["Forwarded"]}}})
 def batching(shop, prove):
     # The service refuses the shared call late, so its good items must be sent again.
     with shop.delaying(BAD_ITEM), shop.delaying("slow"):

@@ -1,5 +1,6 @@
 // Tests which requests are batchable, and which may share a call. batch_test.cc tests when a call is sent,
 // and batch_format_test.cc its body.
+#include "filters/batch/batch_headers.h"
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::batch_filter_test {
@@ -96,6 +97,12 @@ void check(OneRequest& one, const Filter& filter, const std::vector<Pair>& rows)
             (void)one.ask(filter, i == 0 ? row.one : row.other);
             groups[i] = std::string(one.context.batch_group);
             ASSERT_FALSE(groups[i].empty()) << row.what;
+            const config::NodeSettings node;
+            one.context.node = &node;
+            one.context.peer_ip = "10.0.0.1";
+            (void)make_forwarding()->on_request(one.context);
+            (void)make_header_rules()->on_request(one.context);
+            append_addresses(groups[i], one.context);
         }
         EXPECT_EQ(groups[0] == groups[1], row.share) << row.what;
     }
@@ -147,16 +154,18 @@ TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
     }
 }
 
-TEST_F(BatchFilter, TrustedForwardingHeadersSeparateBatches) {
+TEST_F(BatchFilter, ForwardingHeadersSeparateBatchesIfTheServiceGetsThem) {
     const std::vector<Pair> strangers = {
         {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kTogether},
+        {"dropped", post("X-Real-IP: 1.1.1.1\r\n"), post("X-Real-IP: 2.2.2.2\r\n"), kTogether},
         {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), kTogether}};
     check(one_, *filter_, strangers);
     one_.listener.pass_forwarded = true;
     const std::vector<Pair> passed = {
-        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kTogether},
-        {"nginx's address", post("X-Real-IP: 1.1.1.1\r\n"), post("X-Real-IP: 2.2.2.2\r\n"), kTogether},
-        {"RFC 7239", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_b;host=a\r\n"), kTogether},
+        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kApart},
+        {"nginx's address", post("X-Real-IP: 1.1.1.1\r\n"), post("X-Real-IP: 2.2.2.2\r\n"), kApart},
+        {"one address", post("X-Real-IP: 1.1.1.1\r\n"), post("x-real-ip: 1.1.1.1\r\n"), kTogether},
+        {"RFC 7239", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_b;host=a\r\n"), kApart},
         {"its host", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_a;host=b\r\n"), kApart},
         {"a scheme", post("X-Forwarded-Proto: http\r\n"), post("X-Forwarded-Proto: https\r\n"), kApart},
         {"a user", post("X-Forwarded-User: a\r\n"), post("X-Forwarded-User: b\r\n"), kApart},
@@ -169,6 +178,18 @@ TEST_F(BatchFilter, TrustedForwardingHeadersSeparateBatches) {
         {"deadlines", post("Outrider-Deadline-Ms: 100\r\n"), post("Outrider-Deadline-Ms: 200\r\n"),
          kTogether}};
     check(one_, *filter_, trusted);
+}
+
+TEST_F(BatchFilter, AddressesThatTheRouteRemovesDoNotSeparateBatches) {
+    one_.route.request_headers.remove = {"x-forwarded-for", "Forwarded"};
+    const std::vector<Pair> rows = {
+        {"removed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kTogether},
+        {"RFC 7239", post("Forwarded: for=_a\r\n"), post("Forwarded: for=_b\r\n"), kTogether},
+        {"kept", post("CF-Connecting-IP: 1.1.1.1\r\n"), post("CF-Connecting-IP: 2.2.2.2\r\n"), kApart}};
+    one_.listener.pass_forwarded = true;
+    check(one_, *filter_, rows);
+    one_.listener.trust_forwarded = true;
+    check(one_, *filter_, rows);
 }
 
 TEST_F(BatchFilter, IdempotencyKeysDoNotSeparateBatches) {
