@@ -106,14 +106,14 @@ void describe(FieldVisitor& v, BatchSettings& s) {
         "format", s.format, kBatchFormats,
         {.required = "format = \"lines\"",
          .doc = "The format of a batched call and its response. Use `lines` and `influx` only if the clients "
-                "trust each other and every row is self-contained, with no header row or SQL in the body."});
+                "trust each other and every row is self-contained, with no header row in the body."});
     v.field("path", s.path, parse_path,
             {.unset = "the request's path",
              .values = "a path",
              .doc = "The path of your service's bulk endpoint, which receives batched calls as POST "
                     "requests. `rewrite.prefix` does not apply to it."});
     v.list("queries", s.queries, parse_any_text, {1, 256},
-           {.unset = "any",
+           {.unset = "any; with `lines`, only requests without a query string",
             .values = "query strings, without the `?`",
             .doc = "Batches only the requests that have one of these query strings, such as `\"query=INSERT "
                    "INTO events FORMAT JSONEachRow\"`. Parameters are compared after decoding, in any order. "

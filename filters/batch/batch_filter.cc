@@ -87,7 +87,9 @@ bool fits_format(const http::RequestHead& request, const config::BatchSettings& 
 
 bool fits_query(std::string_view target, const config::BatchSettings& batch) {
     take_until(target, '?');
-    if (batch.queries.empty()) return batch.keeps_format() || target.empty();
+    // For `lines`, a query may select a format whose bodies cannot be joined, such as CSV with a header row.
+    if (batch.queries.empty())
+        return target.empty() || (batch.keeps_format() && batch.format != BatchFormat::kLines);
     return std::ranges::any_of(batch.queries,
                                [&](const std::string& one) { return same_query(one, target); });
 }

@@ -15,7 +15,9 @@ namespace outrider::filters {
 
 // Returns the number of lines that are not blank. Returns 0 if the body must be sent alone, because it
 //   * is binary, or begins with a byte order mark, which servers skip only at the start of a body;
-//   * ends inside a quoted string or with a backslash, which would swallow the next client's line;
+//   * ends with a backslash, or inside a string, a bracket or a comment by the rules of JSON, SQL or CSV,
+//     which would swallow the next client's line;
+//   * begins like an SQL statement, so that the next client's statement would be read as its data;
 //   * has the semicolon that ends an SQL statement, after which a server reads no further line.
 std::size_t joinable_lines(std::string_view body);
 
@@ -30,7 +32,7 @@ struct JoinablePoints {
     bool timestamp_missing = false;
 };
 
-// Works like joinable_lines() for InfluxDB's line protocol, and adds `timestamp` to each point that has none.
+// Counts the points of a body in InfluxDB's line protocol, and adds `timestamp` to each point that has none.
 // Otherwise InfluxDB would give all such points of a call the same time, and keep only one for each series.
 JoinablePoints joinable_points(std::string_view body, std::string_view timestamp);
 

@@ -250,6 +250,19 @@ def test_clickhouse_loses_no_row_after_a_semicolon(servers):
     assert_stored_once(server, range(CLIENTS))
 
 
+def test_clickhouse_loses_no_row_between_two_apostrophes(servers):
+    """If these rows shared one call, the rows between the apostrophes would become one field."""
+    server = servers(ClickHouse)
+    with Front(server, LINGER, "CSV") as front, concurrent.futures.ThreadPoolExecutor() as pool:
+        front.prove(lambda: front.post(b"0,a", INSERT + "CSV"))
+        sent = []
+        for body in (b"9,'open", b"0,plain", b"1,closed'"):
+            sent.append(pool.submit(front.post, body, INSERT + "CSV"))
+            concurrent.futures.wait(sent[-1:], 0.2)
+        assert [each.result().status for each in sent[1:]] == [200, 200]
+    assert set(server.stored()) >= {0, 1}
+
+
 def test_clickhouse_gets_binary_rows_unchanged(servers):
     server = servers(ClickHouse)
     with Front(server, LINGER, "RowBinary") as front:

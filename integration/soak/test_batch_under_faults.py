@@ -34,7 +34,8 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 GAUGES = ("batch_waiting", "upstream_in_flight", "upstream_pending", "http2_streams",
           "memory_budget_used_bytes", "memory_budget_sockets")
-FORMATS = {"lines": {}, "influx": {}, "json-field": {"items": "/in", "results": "/out", "renumber": "index"}}
+FORMATS = {"lines": {"queries": ["db=a", "db=b"]}, "influx": {},
+           "json-field": {"items": "/in", "results": "/out", "renumber": "index"}}
 ROUTES = list(itertools.product(FORMATS, ["safe", "atomic", "partly"]))
 Write = collections.namedtuple("Write", "format kind name caller database rows")
 PADDING = [1] * 20 + [900]

@@ -44,7 +44,8 @@ class OverloadShop(Process):
 def routes_to(shop, store=MEMORY_STORE):
     """Returns routes with default settings: one with batching on /rows, and one with idempotency keys for
     everything else."""
-    return (route("rows", match={"path": "/rows"}, cluster="app", batch={"format": "lines"})
+    batch = {"format": "lines", "queries": [f"table={number}" for number in range(8)]}
+    return (route("rows", match={"path": "/rows"}, cluster="app", batch=batch)
             + route(cluster="app", idempotency={"store": "keys"})
             + cluster("app", shop.port, protocol="http2" if shop.http2 else "http1")
             + toml_table("[store.keys]", store))

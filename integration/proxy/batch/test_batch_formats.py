@@ -20,7 +20,7 @@ from harness.traffic.resilience import (Gate, Subject, Turns, endpoint_of, endpo
                                         wait_until_idle)
 from harness.wire import RawClient
 
-LINES = {"format": "lines"}
+LINES = {"format": "lines", "queries": ["db=a", "db=b"]}
 INFLUX = {"format": "influx"}
 FIELD = {"format": "json-field", "items": "/instances", "results": "/predictions"}
 REFERENCE = pathlib.Path(__file__).parents[3] / "docs/reference/batching.md"
@@ -132,6 +132,8 @@ def test_a_call_keeps_the_query_with_any_path(serve, batch, more, target):
     (LINES, write_bytes(b"a", fields=[("Idempotency-Key", "1")]), "key"),
     (LINES, write_bytes(b"\n"), "body"),
     (LINES, write_bytes(b'1,"open'), "body"),
+    (LINES, write_bytes(b"1,'open"), "body"),
+    (LINES, write_bytes(b"INSERT INTO t FORMAT TSV\n1"), "body"),
     ({**LINES, "queries": ["db=a"]}, write_bytes(b"a", target="/write?db=a&skip=1"), "query"),
     ({**LINES, "max_items": 2}, write_bytes(b"a\nb\nc"), "too_large"),
     ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 2000), "too_large"),
@@ -271,7 +273,7 @@ def test_each_endpoint_gets_a_call_and_frozen_ones_get_no_second(subject, balanc
 
 def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(subject):
     def script(exchange):
-        if exchange.request.target == b"/failing":
+        if exchange.request.target == b"/failing?db=a":
             return says(500)(exchange)
         (frozen if exchange.read_body() == b"stuck" else accepts)(exchange)
 
@@ -284,7 +286,7 @@ def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(su
         wait_until(lambda: frozen.waiting)
         # Round-robin sends the second of these requests to the endpoint of the frozen call.
         assert [ask(sidecar, write_bytes(b"a", target)).status
-                for target in ("/other", "/failing")] == [204, 500]
+                for target in ("/other?db=a", "/failing?db=a")] == [204, 500]
         assert [b"stuck", b"a"] in [[one.body for one in app.requests] for app in apps]
         assert ask(sidecar, write_bytes(b"b")).status == 204
         frozen.open()
@@ -333,7 +335,7 @@ def test_content_mode_ignores_every_trace_header_that_a_batch_ignores(subject):
 
 def test_a_chunked_body_above_max_bytes_goes_alone(serve):
     with endpoints(says(204, b"")) as (app,):
-        head = b"POST /write HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
+        head = b"POST /write?db=a HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
         body = (b"400\r\n" + b"row\n" * 256 + b"\r\n") * 300 + b"0\r\n\r\n"
         assert ask(serve(app, {**LINES, "max_bytes": "1KiB"}), head + body).status == 204
         assert app.requests[0].body == b"row\n" * 256 * 300
@@ -343,11 +345,11 @@ def test_a_chunked_body_above_max_bytes_goes_alone(serve):
 def test_single_item_call_returns_the_response_unchanged(serve, status):
     body, fields = bytes(range(256)) * (36 << 10), [*FIELDS, (b"Content-Encoding", b"gzip")]
     with endpoints(says(status, body, fields)) as (app,):
-        sidecar = serve(app, LINES)
-        response = ask(sidecar, write_bytes(b"SELECT 1", f"/alone{status}", [("Accept-Encoding", "gzip")]))
+        sidecar = serve(app, {"format": "lines"})
+        response = ask(sidecar, write_bytes(b"row 1", f"/alone{status}", [("Accept-Encoding", "gzip")]))
         assert (response.status, response.body == body) == (status, True)
         assert all(response.one(name.decode().lower()) == value for name, value in fields)
-        assert (app.requests[0].body, app.requests[0].one("accept-encoding")) == (b"SELECT 1", b"gzip")
+        assert (app.requests[0].body, app.requests[0].one("accept-encoding")) == (b"row 1", b"gzip")
         assert flags_of(sidecar, f"/alone{status}") == {"BT"}
 
 
@@ -537,9 +539,9 @@ def test_a_response_that_cannot_be_split_pauses_batching_only_for_its_target(cha
         assert scrape(sidecar).sum("outrider_batch_requests_total", outcome="unsplittable") == is_same_target
 
 
-@pytest.mark.parametrize("name", ["lines", "influx"])
-def test_atomic_is_advised_with_its_condition(serve, subject, name):
-    responses, _ = share(serve, {"format": name}, says(400),
+@pytest.mark.parametrize("batch", [LINES, INFLUX], ids=["lines", "influx"])
+def test_atomic_is_advised_with_its_condition(serve, subject, batch):
+    responses, _ = share(serve, batch, says(400),
                          [write_bytes(b"m v=1 1"), write_bytes(b"m v=2 2")])
     for one in responses:
         assert one.status == 502

@@ -109,8 +109,8 @@ SCENARIOS = {
     "queued lines": (LINES, lambda _: post_bytes(body=ROWS)),
     "queued gzip": (LINES, lambda _: post_bytes(body=gzip.compress(ROWS), fields=GZIP)),
     "queued JSON": ({"batch": {"format": "json-array"}}, lambda _: post_json(note=TEXT)),
-    "batch in flight": (LINES, lambda table: post_bytes(target="/pay?table=" + table, body=ROWS)),
-    "batch response": (LINES, lambda table: post_bytes(target="/body?table=" + table, body=b"row\n")),
+    "batch in flight": (LINES, lambda table: post_bytes(target="/pay/" + table, body=ROWS)),
+    "batch response": (LINES, lambda table: post_bytes(target="/body/" + table, body=b"row\n")),
 }
 
 

@@ -138,6 +138,7 @@ TEST_F(BatchFilter, OnlyEqualForwardedHeadersShareABatch) {
 }
 
 TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
+    one_.route.batch->queries = {"", "db=a", "db=b"};
     for (const auto format : {BatchFormat::kLines, BatchFormat::kJsonField}) {
         one_.route.batch->format = format;
         check(
@@ -152,6 +153,21 @@ TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
         EXPECT_FALSE(gathers(post("Content-MD5: a\r\n")));
         EXPECT_FALSE(gathers(post("", "/w", "Multipart/form-data; boundary=a")));
     }
+}
+
+TEST_F(BatchFilter, LinesNeedAQueryThatIsListedOrAbsent) {
+    one_.route.batch = config::BatchSettings{.format = BatchFormat::kLines, .ignore_query = {"id"}};
+    EXPECT_TRUE(gathers(post("", "/w")));
+    EXPECT_TRUE(gathers(post("", "/w?id=1")));
+    EXPECT_FALSE(gathers(post("", "/w?format=csv")));
+    EXPECT_EQ(one_.context.why_unbatched, BatchOutcome::kQuery);
+    for (const auto format : {BatchFormat::kInflux, BatchFormat::kJsonField}) {
+        one_.route.batch->format = format;
+        EXPECT_TRUE(gathers(post("", "/w?format=csv")));
+    }
+    one_.route.batch = config::BatchSettings{.format = BatchFormat::kLines, .queries = {"format=csv"}};
+    EXPECT_TRUE(gathers(post("", "/w?format=csv")));
+    EXPECT_FALSE(gathers(post("", "/w")));
 }
 
 TEST_F(BatchFilter, ForwardingHeadersSeparateBatchesIfTheServiceGetsThem) {

@@ -37,6 +37,34 @@ TEST(JoinableLines, BodyThatCouldCorruptItsNeighborIsSentAlone) {
         EXPECT_EQ(joinable_lines(body), lines) << body;
 }
 
+TEST(JoinableLines, BodyThatAnyReaderFindsUnfinishedIsSentAlone) {
+    for (const std::string_view body :
+         {"1,'open\n", "1,it's,'open", "1,5\" wide,\"open", "1; \"a\"\"\"\"\";\"", R"(1,"a\"")", R"(1,'a\'')",
+          "1,a\"\n\"open", R"({"id":1,"more":)", R"({"a":"}")", "[1,[2]", "(1,'a'),(2,", "(1,')'", "(1) /* a",
+          "(1) /*/", "{}]"})
+        EXPECT_EQ(joinable_lines(body), 0u) << body;
+    for (const std::string_view body :
+         {R"x({"a":"it's 5\" (or {so","b":""})x", R"([1,"a, 'b'"])", R"(1,"say ""hi""",'a''b')",
+          "(1,'a(') /* it's */", R"(load{path="/*"} 1)"})
+        EXPECT_EQ(joinable_lines(body), 1u) << body;
+}
+
+TEST(JoinableLines, AStatementIsSentAlone) {
+    for (const std::string_view body :
+         {"INSERT INTO t FORMAT TSV\n1\n", "\n insert\ninto t VALUES (1)", "INSERT/**/INTO t VALUES (1)",
+          "-- a\nINSERT INTO t VALUES (1)", "/* a */ INSERT INTO t VALUES (1)",
+          "# a\nINSERT INTO t VALUES (1)", "DROP TABLE t"})
+        EXPECT_EQ(joinable_lines(body), 0u) << body;
+    for (const std::string_view body :
+         {"inserts_total 1\nup 1", "# TYPE up gauge\nup 1", "insert,1\ndelete,2"})
+        EXPECT_EQ(joinable_lines(body), 2u) << body;
+}
+
+TEST(JoinablePoints, ApostrophesBracketsAndKeywordsMeanNothing) {
+    for (const std::string_view body : {"m,t=it's v=1 1", "m,t=( v=1 1", "insert v=1 1", "m,t=/* v=1 1"})
+        EXPECT_EQ(joinable_points(body, "").count, 1u) << body;
+}
+
 TEST(JoinablePoints, EveryPointNeedsATimestamp) {
     const Row rows[] = {
         {"m v=1 1", 1},
