@@ -110,12 +110,19 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
     return index;
 }
 
+// Returns true for the response of a server that could not tell which request it rejects.
+bool is_error_without_id(dom::element element, std::string_view text) {
+    dom::object object;
+    if (element.get(object) != simdjson::SUCCESS) return false;
+    const auto [id, error] = find_members<2>(object, text, {"id", "error"});
+    return error.count == 1 && !error.element.is_null() &&
+           (id.count == 0 || (id.count == 1 && id.element.is_null()));
+}
+
 // Returns true if a JSON-RPC request has a name such as "ID", which differs from a standard name only in
 // case. Some services ignore case, and read the id of {"id": 1, "ID": 2} as 2. The response would then go to
 // another request in the batch.
-bool has_ambiguous_name(dom::element element) {
-    dom::object object;
-    if (element.get(object) != simdjson::SUCCESS) return false;
+bool has_ambiguous_name(dom::object object) {
     constexpr std::array<std::string_view, 3> kNames = {"jsonrpc", "method", "id"};
     return std::any_of(object.begin(), object.end(), [&](const dom::key_value_pair& pair) {
         return std::any_of(kNames.begin(), kNames.end(), [&](std::string_view name) {
@@ -124,24 +131,20 @@ bool has_ambiguous_name(dom::element element) {
     });
 }
 
-// Records in `item` where the request's id is. Returns a message if the request is invalid.
-std::optional<std::string> read_rpc_request(dom::element element, std::string_view text, BatchItem& item) {
+// Records in `item` where the request's id is. Returns false unless the request is one of JSON-RPC 2.0.
+bool read_rpc_request(dom::element element, std::string_view text, BatchItem& item) {
     dom::object object;
-    if (element.get(object) != simdjson::SUCCESS) return "a JSON-RPC request must be an object";
+    if (element.get(object) != simdjson::SUCCESS || has_ambiguous_name(object)) return false;
     const auto [version, method, id] = find_members<3>(object, text, {"jsonrpc", "method", "id"});
     std::string_view value;
-    if (version.count != 1 || version.element.get(value) != simdjson::SUCCESS || value != "2.0")
-        return R"(a JSON-RPC request says "jsonrpc": "2.0")";
-    if (method.count != 1 || !method.element.is_string())
-        return "a JSON-RPC request must have exactly one method, which must be a string";
-    if (id.count > 1) return "a JSON-RPC request must have at most one id";
-    if (id.count == 0) return std::nullopt;  // a notification
-    if (!id.element.is_string() && !id.element.is_number() && !id.element.is_null())
-        return "the id of a JSON-RPC request must be a string, a number or null";
+    if (version.count != 1 || version.element.get(value) != simdjson::SUCCESS || value != "2.0") return false;
+    if (method.count != 1 || !method.element.is_string() || id.count > 1) return false;
+    if (id.count == 0) return true;  // a notification
+    if (!id.element.is_string() && !id.element.is_number() && !id.element.is_null()) return false;
 
     item.begin = static_cast<std::size_t>(id.text.data() - text.data());
     item.size = id.text.size();
-    return std::nullopt;
+    return true;
 }
 
 void append_lines(std::string& body, std::span<const BatchItem* const> items) {
@@ -201,14 +204,12 @@ BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {
     if (body.size() > limits_.member_bytes_max.value) return {.reason = "the body is too large for a batch"};
     const std::string_view text = json_->hold(body);
     const auto element = json_->parse(text);
-    if (!element) return {.reason = "the body cannot be part of a batch: " + json_->error()};
 
     Decision decision{.fit = BatchFit::kMember};
-    if (shape_.format == BatchFormat::kJsonRpc) {
-        if (element->is_array() || has_ambiguous_name(*element)) return {.fit = BatchFit::kBypass};
-        if (auto wrong = read_rpc_request(*element, text, decision.item))
-            return {.reason = std::move(*wrong)};
-    }
+    if (shape_.format == BatchFormat::kJsonRpc &&
+        !(element && read_rpc_request(*element, text, decision.item)))
+        return {.fit = BatchFit::kBypass};
+    if (!element) return {.reason = "the body cannot be part of a batch: " + json_->error()};
 
     const bool breaks_line =
         shape_.format == BatchFormat::kNdjson && text.find_first_of("\r\n") != std::string_view::npos;
@@ -319,23 +320,40 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
     Parts parts;
     parts.parts.resize(items.size());
     std::vector<std::size_t> responses(items.size());
+    std::size_t unmatched = 0;
+    std::string_view error_without_id;
+    const auto take = [&](dom::element element, std::string_view text) {
+        if (const auto matched = take_response(element, text, items, parts.parts)) {
+            ++responses[*matched];
+            return;
+        }
+        ++unmatched;
+        if (is_error_without_id(element, text)) error_without_id = text;
+    };
+
     const bool none_expected =
         std::all_of(items.begin(), items.end(), [](const BatchItem* item) { return item->size == 0; });
     if (!held.empty() || !none_expected) {
         const auto element = json_->parse(held);
         if (!element) return Error{"the batch response cannot be read: " + json_->error()};
-        if (items.size() == 1 && take_response(*element, held, items, parts.parts)) return parts;
-        dom::array array;
-        if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
-        JsonSlices slices(held);
-        for (const dom::element child : array) {
-            const auto matched = take_response(child, slices.next(), items, parts.parts);
-            if (matched) ++responses[*matched];
+        if (dom::array array; element->get(array) == simdjson::SUCCESS) {
+            JsonSlices slices(held);
+            for (const dom::element child : array)
+                take(child, slices.next());
+        } else {
+            if (items.size() == 1) take(*element, held);
+            if (items.size() != 1 || (unmatched != 0 && error_without_id.empty()))
+                return Error{"the batch response is not an array"};
         }
     }
 
+    // An error without an id may quote its request. A server may also send one for a notification.
+    const bool fits_one = unmatched == 1 && !error_without_id.empty() &&
+                          static_cast<std::size_t>(std::ranges::count(responses, 1U)) + 1 == items.size();
     for (std::size_t i = 0; i < items.size(); ++i) {
-        if (items[i]->size == 0) {
+        if (responses[i] == 0 && fits_one) {
+            parts.parts[i].body[0] = error_without_id;
+        } else if (items[i]->size == 0) {
             parts.parts[i].status = 204;
         } else if (responses[i] == 0) {
             parts.parts[i] = failed_part("the batch response has no entry with its id");

@@ -13,10 +13,10 @@
 // be forwarded alone (kBypass).
 //
 // In the other formats a member must be exactly one JSON value: well-formed UTF-8, no byte order mark, nested
-// at most depth_max deep, and nothing after it. Any other body is refused (400) before it can break the call
-// for others. Surrounding whitespace is trimmed. An NDJSON member with a line break between tokens is
-// minified. Values are joined and split as written, never parsed and printed again, so no number
-// changes its digits.
+// at most depth_max deep, and nothing after it. json-array and ndjson refuse any other body (400) before it
+// can break the call for others. Surrounding whitespace is trimmed. An NDJSON member with a line break
+// between tokens is minified. Values are joined and split as written, never parsed and printed again, so no
+// number changes its digits.
 //
 // With `envelope`, each response element is an object {"status": 201, "headers": {"Location": "/7"}, "body":
 // …}. The status is 200 to 999. The optional headers are strings or arrays of strings. The optional body is
@@ -41,14 +41,16 @@
 //
 // JSON-RPC 2.0 (jsonrpc.org/specification)
 //   * A member is a request object: "jsonrpc": "2.0", a method, and at most one id (string, number or null).
-//     A client's own array of requests is kBypass: it is sent upstream alone and unchanged. So is a request
-//     with a property name that differs from these only by case ("ID"), because servers disagree about which
-//     one applies.
+//     Any other body, such as a request of version 1.0 or a client's own array of requests, is kBypass: it is
+//     sent upstream alone and unchanged. So is a request with a property name that differs from these only by
+//     case ("ID"), because servers disagree about which one applies.
 //   * Ids of different clients may be equal; replacing them makes each unique in its call.
 //   * A request without id is a notification and has no response. It is part of the call, and its client gets
 //     204 when the call succeeds. If all members are notifications, the response may be empty.
 //   * An error object with a member's id affects only that member.
-//   * The response to a list of one may be a bare object with that member's id, as MCP servers send.
+//   * An error object whose id is null or absent goes to the only member without a response, unchanged. If it
+//     could be about several members, none gets it.
+//   * The response to a list of one may be a bare object, as MCP servers send.
 //
 // Errors in a response affect
 //   * the whole call (split() fails): larger than response_bytes_max; not JSON, too deep, not an array
@@ -56,8 +58,7 @@
 //     members; for json-field, a wrong count or wrong numbers; for lines and influx, any body.
 //   * one member (Part::error): its line is not JSON; its element is not an envelope; for json-rpc, no
 //     response with its id, or several (none can be trusted).
-//   * no member: a json-rpc response with an unknown id (the string "1" is not 1), no id,
-//     or two ids.
+//   * no member: any other json-rpc response with an unknown id (the string "1" is not 1), no id, or two ids.
 //
 // BatchAdmission and BatchSplitter reuse their buffers, which at worst take about 15 times
 // response_bytes_max. Neither class is thread-safe.

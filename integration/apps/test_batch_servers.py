@@ -291,6 +291,18 @@ def test_clickhouse_stores_no_row_twice_when_a_view_refuses_one(servers, request
     assert_stored_once(server, range(CLIENTS))
 
 
+@pytest.mark.parametrize("expression", ["intDiv(1, length(name))", "throwIf(name = '')",
+                                        "CAST(nullIf(length(name), 0) AS UInt8)"])
+def test_clickhouse_fails_only_the_row_that_a_computed_column_rejects(servers, expression):
+    server = servers(ClickHouse)
+    with Front(server, LINGER) as front:
+        server.call("/", f"ALTER TABLE events ADD COLUMN computed UInt8 MATERIALIZED {expression}")
+        bad, *good = front.post_together([json.dumps({"id": n, "name": "x" * n}) for n in range(CLIENTS)])
+    assert bad.status == 500 and b"DB::Exception" in bad.body
+    assert_results(server, good)
+    assert_stored_once(server, range(1, CLIENTS))
+
+
 def test_clickhouse_stores_no_row_with_a_wrong_password(servers):
     server = servers(ClickHouse)
 

@@ -515,20 +515,25 @@ void BatchLayer::Batch::split_response() {
     if (std::ranges::all_of(split->parts, [](const auto& one) { return one.error.empty(); }))
         history_->headers.record(std::move(line_hashes_));
 
+    const bool resends_unanswered = slots_.size() > 1 && request_->route->settings->safe;
     for (std::size_t i = 0; i < slots_.size(); ++i) {
         if (slots_[i].part == nullptr) continue;
         Part& part = *slots_[i].part;
         const filters::BatchSplitter::Part& result = split->parts[i];
         if (!result.error.empty()) {
-            part.fail(
-                {.failure = Failure::kBatchResponse, .detail = result.error, .may_have_executed = true});
+            if (!resends_unanswered)
+                part.fail(
+                    {.failure = Failure::kBatchResponse, .detail = result.error, .may_have_executed = true});
             continue;
         }
+        slots_[i].part = nullptr;
         const int status = result.status != 0 ? result.status : status_;
         const std::string body = result.joined();
         const bool retyped = !settings.keeps_format() && !body.empty();
         part.deliver(status, head_text(status, retyped ? "application/json" : "", result.fields), body);
     }
+    // Only the parts without a valid result are left.
+    if (resends_unanswered) send_halves();
 }
 
 }  // namespace outrider::proxy

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from harness.sidecar import request_bytes, wait_until
-from harness.traffic.batches import behind, waiting
+from harness.traffic.batches import behind, says, waiting
 from harness.traffic.resilience import Gate, Subject, Turns, echo, endpoints, wait_until_idle
 from harness.wire import RawClient
 
@@ -181,3 +181,58 @@ def test_the_report_says_how_clients_at_different_addresses_can_share_calls(subj
         reason = sidecar.json("/routes")["routes"][0]["batch"]["alone_reason"]
         gate.open()
     assert 'headers.request.remove = ["X-Forwarded-For"' in reason
+
+
+# ---- errors ------------------------------------------------------------------------------------------------
+
+
+def rpc_bytes(method):
+    return json_bytes({"jsonrpc": "2.0", "id": 7, "method": method})
+
+
+def rpc_server(exchange):
+    """Rejects each method that begins with "bad" without naming its ID. "worst" fails the whole list."""
+    def answer(call):
+        if call["method"].startswith(("bad", "worst")):
+            return {"id": None, "error": call["method"]}
+        return {"id": call["id"], "result": call["method"]}
+
+    answers = [answer(call) for call in json.loads(exchange.read_body())]
+    refusal = {"id": None, "error": "worst"}
+    exchange.reply(body=json.dumps(refusal if refusal in answers else answers).encode())
+
+
+@pytest.mark.parametrize("methods, safe, failed, resent", [
+    (["a", "bad", "b"], False, [], []),
+    (["bad-1", "a", "bad-2"], False, ["bad-1", "bad-2"], []),
+    (["bad-1", "a", "bad-2"], True, [], [["bad-1"], ["bad-2"]]),
+    (["worst"], False, [], []),
+    (["a", "worst"], False, ["a", "worst"], []),
+    (["a", "worst"], True, [], [["a"], ["worst"]])])
+def test_an_rpc_error_without_an_id_reaches_only_its_client(serve, methods, safe, failed, resent):
+    with endpoints(Turns(gate := Gate(rpc_server), rpc_server)) as (app,):
+        sidecar = serve(app, {"format": "json-rpc"}, safe=safe)
+        responses = queued(sidecar, app, gate, list(map(rpc_bytes, methods)), rpc_bytes("first"))
+        for method, response in zip(methods, responses):
+            if method in failed:
+                assert response.status == 502 and b"bad-" not in response.body
+            else:
+                own = {"id": 7, "result": method} if len(method) == 1 else {"id": None, "error": method}
+                assert (response.status, json.loads(response.body)) == (200, own)
+        assert [[call["method"] for call in json.loads(one.body)] for one in app.requests[2:]] == resent
+
+
+@pytest.mark.parametrize("body", [b'{"jsonrpc":"1.0","id":1,"method":"m"}', b'{"id":1,"method":"m"}', b"{"])
+def test_a_body_that_is_not_json_rpc_2_gets_the_servers_own_response(serve, body):
+    with endpoints(echo) as (app,):
+        request = request_bytes(method="POST", fields=[("Content-Type", "application/json")], body=body)
+        response = ask(serve(app, {"format": "json-rpc"}), request)
+        assert (response.status, response.body) == (200, body)
+
+
+def test_a_safe_route_asks_again_only_for_the_missing_results(serve):
+    with endpoints(Turns(gate := Gate(echo), says(200, b"1\n\n3\n"), echo)) as (app,):
+        sidecar = serve(app, {"format": "ndjson"}, safe=True)
+        responses = queued(sidecar, app, gate, [json_bytes(number) for number in (1, 2, 3)], json_bytes(0))
+        assert [one.body for one in responses] == [b"1", b"2", b"3"]
+        assert [one.body for one in app.requests[2:]] == [b"2\n"]

@@ -131,40 +131,41 @@ TEST(BatchAdmission, ItemSizeIsBounded) {
     EXPECT_EQ(admission.decide('"' + std::string(99, 'x') + '"').fit, BatchFit::kRefused);
 }
 
-TEST(BatchAdmission, JsonRpcItemIsARequest) {
+TEST(BatchAdmission, JsonRpcItemIsARequestAndAnyOtherBodyGoesAlone) {
     const struct {
         const char* body;
         BatchFit fit;
-        const char* reason;
     } rows[] = {
-        {R"({"jsonrpc":"2.0","method":"m","id":1})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","params":[1],"id":"a"})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":null})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":1.5})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m"})", BatchFit::kMember, ""},
-        {R"([{"jsonrpc":"2.0","method":"m","id":1}])", BatchFit::kBypass, ""},
-        {"[]", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":9,"ID":1})", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","\u0049d":1})", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","Method":"n","id":1})", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":1e400})", BatchFit::kMember, ""},
-        {"7", BatchFit::kRefused, "an object"},
-        {R"({"method":"m","id":1})", BatchFit::kRefused, "\"2.0\""},
-        {R"({"jsonrpc":"1.0","method":"m","id":1})", BatchFit::kRefused, "\"2.0\""},
-        {R"({"jsonrpc":"2.0","id":1})", BatchFit::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":7,"id":1})", BatchFit::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":"m","method":"n","id":1})", BatchFit::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":"m","id":{}})", BatchFit::kRefused, "the id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":true})", BatchFit::kRefused, "the id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", BatchFit::kRefused, "one id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", BatchFit::kRefused, "one id"},
+        {R"({"jsonrpc":"2.0","method":"m","id":1})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m","params":[1],"id":"a"})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m","id":null})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m","id":1.5})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m"})", BatchFit::kMember},
+        {R"([{"jsonrpc":"2.0","method":"m","id":1}])", BatchFit::kBypass},
+        {"[]", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":9,"ID":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","\u0049d":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","Method":"n","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":1e400})", BatchFit::kMember},
+        {"{", BatchFit::kBypass},
+        {"", BatchFit::kBypass},
+        {"7", BatchFit::kBypass},
+        {R"({"method":"m","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"1.0","method":"m","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":7,"id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","method":"n","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":{}})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":true})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", BatchFit::kBypass},
     };
     BatchAdmission admission({kRpc});
     for (const auto& row : rows) {
         SCOPED_TRACE(row.body);
         const auto decision = admission.decide(row.body);
         EXPECT_EQ(decision.fit, row.fit);
-        EXPECT_THAT(decision.reason, HasSubstr(row.reason));
+        EXPECT_EQ(decision.reason, "");
     }
 }
 
@@ -238,15 +239,42 @@ TEST(BatchSplitter, MismatchedArrayFailsTheCall) {
                 HasSubstr("too large"));
 }
 
-TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOneWithItsId) {
+TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOne) {
     const char* const request = R"({"jsonrpc":"2.0","method":"m","id":7})";
     const char* const refusal = R"({"id":null,"error":{"code":-32600}})";
     const auto fails = ElementsAre(HasSubstr("not an array"));
     EXPECT_THAT(Call(kRpc, {request}).parts(R"({"id":1,"result":2})"),
                 ElementsAre(R"(200 {"id":7,"result":2})"));
     EXPECT_THAT(Call(kRpc, {request, request}).parts(R"({"id":1,"result":2})"), fails);
-    EXPECT_THAT(Call(kRpc, {request}).parts(refusal), fails);
-    EXPECT_THAT(Call(kRpc, {R"({"jsonrpc":"2.0","method":"note"})"}).parts(refusal), fails);
+    EXPECT_THAT(Call(kRpc, {request}).parts(R"({"id":2,"error":{}})"), fails);
+    EXPECT_THAT(Call(kRpc, {request, request}).parts(refusal), fails);
+    const auto gets_refusal = ElementsAre("200 " + std::string(refusal));
+    EXPECT_THAT(Call(kRpc, {request}).parts(refusal), gets_refusal);
+    EXPECT_THAT(Call(kRpc, {R"({"jsonrpc":"2.0","method":"note"})"}).parts(refusal), gets_refusal);
+}
+
+TEST(BatchSplitter, AnRpcErrorWithoutAnIdGoesToTheOnlyMemberThatItFits) {
+    const std::string request = R"({"jsonrpc":"2.0","method":"m","id":7})";
+    const std::string note = R"({"jsonrpc":"2.0","method":"note"})";
+    const std::string first = R"({"id":1,"result":1})";
+    const std::string answered = R"(200 {"id":7,"result":1})";
+    const auto missing = HasSubstr("no entry with its id");
+    for (const std::string error : {R"({"id":null,"error":{"code":-32600}})", R"({"error":"no"})"}) {
+        const std::string both = "[" + error + "," + first + "]";
+        EXPECT_THAT(Call(kRpc, {request}).parts("[" + error + "]"), ElementsAre("200 " + error));
+        EXPECT_THAT(Call(kRpc, {request, request}).parts(both), ElementsAre(answered, "200 " + error));
+        EXPECT_THAT(Call(kRpc, {request, note}).parts(both), ElementsAre(answered, "200 " + error));
+        EXPECT_THAT(Call(kRpc, {request}).parts(both), ElementsAre(answered));
+        EXPECT_THAT(Call(kRpc, {request, request, request}).parts(both),
+                    ElementsAre(answered, missing, missing));
+        EXPECT_THAT(Call(kRpc, {request, request, note}).parts(both), ElementsAre(answered, missing, "204 "));
+        for (const std::string& extra : {error, first, std::string(R"({"id":9,"result":1})")}) {
+            EXPECT_THAT(Call(kRpc, {request, request}).parts("[" + extra + "," + both.substr(1)),
+                        ElementsAre(testing::_, missing));
+        }
+    }
+    EXPECT_THAT(Call(kRpc, {request}).parts(R"([{"id":null,"error":null,"result":1}])"),
+                ElementsAre(missing));
 }
 
 TEST(BatchSplitter, LinesMapToRequestsByIndexAndABadLineFailsAlone) {

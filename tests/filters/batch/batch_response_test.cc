@@ -27,13 +27,17 @@ TEST(AfterRefusal, ItemsAreResentOnlyIfThatIsHarmless) {
     }
 }
 
-TEST(AfterRefusal, A500OfClickHouseCountsAsA400OnlyIfARowCouldNotBeParsed) {
+TEST(AfterRefusal, A500OfClickHouseCountsAsA400OnlyIfItBlamesARow) {
     constexpr std::string_view kBadRow = "Code: 27, e.displayText() = DB::Exception: Cannot parse input";
     EXPECT_EQ(after_refusal(500, kBadRow, SecondTry::kAtomic), kSendHalves);
     EXPECT_EQ(after_refusal(500, kBadRow, SecondTry::kMayDouble), kUnknown);
     EXPECT_EQ(after_refusal(503, kBadRow, SecondTry::kAtomic), kShareStatus);
     constexpr std::string_view kBadEnum = "Code: 49, DB::Exception: Unknown element 'z': (at row 2)";
     EXPECT_EQ(after_refusal(500, kBadEnum, SecondTry::kAtomic), kSendHalves);
+    const std::string division = "Code: 153, e.displayText() = DB::Exception: Division by zero";
+    EXPECT_EQ(after_refusal(500, division, SecondTry::kAtomic), kSendHalves);
+    EXPECT_EQ(after_refusal(500, division + ": while pushing to view v", SecondTry::kAtomic), kUnknown);
+    EXPECT_EQ(after_refusal(500, "Code: 469. DB::Exception: Constraint", SecondTry::kAtomic), kSendHalves);
     for (const char* body : {"Code: 49, DB::Exception", "Code: 319. DB::Exception: Unknown status",
                              "Code: 271, DB::Exception", "Code: 27, no"})
         EXPECT_EQ(after_refusal(500, body, SecondTry::kAtomic), kShareStatus) << body;
