@@ -8,6 +8,12 @@ constexpr Choice<BatchFormat> kBatchFormats[] = {
     {"json-field", BatchFormat::kJsonField}, {"json-array", BatchFormat::kJsonArray},
     {"ndjson", BatchFormat::kNdjson},        {"json-rpc", BatchFormat::kJsonRpc}};
 
+// The empty pointer names the whole document (RFC 6901 section 5).
+Result<std::string> parse_results_pointer(std::string_view text) {
+    if (text.empty()) return std::string();
+    return parse_json_pointer(text);
+}
+
 void describe_backoff(FieldVisitor& v, RetrySettings& s) {
     v.field("base", s.backoff_base, {0s, 5min},
             {.doc = "The upper bound of the first wait. The actual wait is a random time between 0 and the "
@@ -128,11 +134,13 @@ void describe(FieldVisitor& v, BatchSettings& s) {
              .values = "a JSON pointer",
              .doc = "The location of the array of items in a request, such as `\"/instances\"`. A single "
                     "string there counts as one item. Required with `json-field`."});
-    v.field("results", s.results, parse_json_pointer,
-            {.unset = "none",
+    // With json-field, the empty string is a value, which a printer must not omit.
+    v.field("results", s.results, parse_results_pointer,
+            {.unset = s.format == BatchFormat::kJsonField ? "" : "none",
              .values = "a JSON pointer",
              .doc = "The location of the response array that has one result per item, such as "
-                    "`\"/predictions\"`. Required with `json-field`."});
+                    "`\"/predictions\"`. Use `\"\"` if the whole response is that array. Required with "
+                    "`json-field`."});
     v.field("renumber", s.renumber, parse_member_name,
             {.unset = "none",
              .values = "a JSON field name",

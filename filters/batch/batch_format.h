@@ -27,6 +27,7 @@
 //   * A member is an object with a non-empty array or a single string at `items`. Members share a call only
 //     if they are equal apart from their items (Decision::rest). The call is built around its first member.
 //   * Each member gets the response with only its own results. The response may contain NaN and Infinity.
+//   * If `results` is empty, the whole response is the array of results.
 //   * Even a response to a single member is rejected as unsplittable if it contains a second array with one
 //     element per item. In a shared call, every member would see that whole array, including other clients'
 //     data.

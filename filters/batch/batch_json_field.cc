@@ -271,6 +271,17 @@ std::string join_results(std::span<const FieldResult> results) {
     return out;
 }
 
+BatchSplitter::Parts split_bare_array(std::span<const FieldResult> results,
+                                      std::span<const BatchItem* const> items) {
+    BatchSplitter::Parts parts;
+    for (const BatchItem* item : items) {
+        const std::string_view own = parts.texts.emplace_back(join_results(results.first(item->count)));
+        parts.parts.emplace_back().body = {"[", own, "]"};
+        results = results.subspan(item->count);
+    }
+    return parts;
+}
+
 }  // namespace
 
 BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
@@ -315,11 +326,13 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     const auto root = json_->parse(held, NonFinite::kAccepted);
     if (!root) return Error{"the batch response cannot be read: " + json_->error()};
     const JsonMember found = member_at({.element = *root, .text = held, .count = 1}, shape_.results);
+    const bool is_bare = shape_.results.empty();
     dom::object object;
     dom::array array;
-    if (root->get(object) != simdjson::SUCCESS || found.count != 1 ||
+    if ((!is_bare && root->get(object) != simdjson::SUCCESS) || found.count != 1 ||
         found.element.get(array) != simdjson::SUCCESS)
-        return Error{"the batch response is not an object with one array at " + shape_.results};
+        return Error{is_bare ? "the batch response is not an array"
+                             : "the batch response is not an object with one array at " + shape_.results};
 
     std::size_t count = 0;
     ItemBytes bytes;
@@ -330,6 +343,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     surplus_ = static_cast<std::ptrdiff_t>(array.size()) - static_cast<std::ptrdiff_t>(count);
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
+    if (is_bare) return split_bare_array(*results, items);
     // If the response has a second array with one element per item, that array probably holds results too. It
     // would not be split, so every client would get the whole array. Look for such an array only if the call
     // has a single request. Calls with several requests vary in size, so an unrelated array of fixed size

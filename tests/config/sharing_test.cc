@@ -47,6 +47,7 @@ TEST(ConfigBatch, MistakesAreNamed) {
         {R"(format = "lines", envelope = true)", "only with json-array and ndjson"},
         {R"(format = "lines", items = "/a")", "only with format = \"json-field\""},
         {R"(format = "json-field", items = "/a")", "requires items and results"},
+        {R"(format = "json-field", items = "", results = "")", "not a JSON pointer"},
         {R"(format = "json-field", items = "a", results = "/b")", "not a JSON pointer"},
         {R"(format = "json-field", items = "/a", results = "/b", renumber = "/i")", "not a JSON member name"},
         {R"(format = "ndjson", queries = ["a=b"])", "only with lines"},
@@ -73,6 +74,7 @@ TEST(ConfigSharing, RoundTrips) {
                       "\"3ms\", max_items = 7, max_bytes = \"2KiB\", atomic = true, max_in_flight = 3 }"),
           std::string(R"(batch = { format = "influx", queries = ["db=a b"], ignore_query = ["id"] })"),
           std::string(R"(batch = { format = "json-field", items = "/a/b", results = "/c", renumber = "i" })"),
+          std::string(R"(batch = { format = "json-field", items = "/docs", results = "" })"),
           std::string("match.path = \"/o\"\nbatch = { format = \"ndjson\", path = \"/b\", envelope = true "
                       "}")}) {
         const LoadResult first = parse_text(forwarding(lines));

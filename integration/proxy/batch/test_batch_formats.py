@@ -402,6 +402,20 @@ def test_each_client_gets_its_own_results_in_the_servers_shape(serve):
     assert [(one.one("x-model"), one.one("etag")) for one in responses] == [(b"7", None)] * 3
 
 
+def test_the_empty_pointer_splits_a_response_that_is_a_plain_array(serve):
+    def stores(exchange):
+        exchange.reply(201, json.dumps(json.loads(exchange.read_body())["instances"]).encode())
+
+    with endpoints(Turns(stores, gate := Gate(stores))) as (app,):
+        sidecar = serve(app, {**FIELD, "results": ""})
+        ask(sidecar, instances(0))
+        with behind(sidecar, app, [instances(1), instances(2, 3)], instances(0)) as (_, clients):
+            gate.open()
+            responses = [client.response() for client in clients]
+        assert [(one.status, one.body) for one in responses] == [(201, b"[1]"), (201, b"[2,3]")]
+        assert len(app.requests) == 3
+
+
 @pytest.mark.parametrize("codings, passed_on", [("gzip, deflate", b"gzip, deflate"), ("gzip, br", None)])
 def test_renumber_matches_compressed_results_that_are_out_of_order(serve, codings, passed_on):
     def embeds(exchange):

@@ -446,6 +446,16 @@ TEST(BatchJsonField, PointersReachIntoNestedObjects) {
               admission.decide(R"({"frame":{"data":[[1]],"columns":["y"]}})").rest);
 }
 
+TEST(BatchJsonField, TheEmptyPointerNamesAResponseThatIsAnArray) {
+    Call call({.format = BatchFormat::kJsonField, .items = "/in"}, {R"({"in":[1]})", R"({"in":[2,3]})"});
+    EXPECT_THAT(call.parts(" [ 1, {\"a\": [2]}, 3 ]\n"), ElementsAre("200 [1]", R"(200 [{"a": [2]},3])"));
+    for (const char* response : {"", "[1,2]", "[1,2,3,4]", R"({"":[1,2,3]})"})
+        EXPECT_THAT(call.parts(response), ElementsAre(HasSubstr("whole: "))) << response;
+    call.shape.renumber = "i";
+    EXPECT_THAT(call.parts(R"([{"i":2,"v":3},{"i":1,"v":2},{"i":0,"v":1}])"),
+                ElementsAre(R"(200 [{"i":0,"v":1}])", R"(200 [{"i":0,"v":2},{"i":1,"v":3}])"));
+}
+
 TEST(BatchJsonField, MismatchedResponseFailsTheCall) {
     Call call(field_shape(), {R"({"in":[1]})", R"({"in":[2,3]})"});
     for (const char* response :
