@@ -208,7 +208,9 @@ void PipelinedConnection::read_responses(std::string_view data) {
             case Step::Kind::kNeedMore:
                 return;
             case Step::Kind::kError:
-                fail_front(ClientError::kProtocol, parser_.error_reason());
+                end_message_ = parser_.error_reason();
+                if (responding_ || !may_follow_excess_bytes())
+                    fail_front(ClientError::kProtocol, parser_.error_reason());
                 finish(EndReason::kConnectionLost);
                 return;
             case Step::Kind::kHead:

@@ -127,6 +127,10 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     // lost connection, and not as that request's failure. A stall leaves the connection open.
     virtual bool front_may_be_discarded() const { return false; }
 
+    // Returns true if garbage in place of a response's head may be the excess of the previous response. It
+    // then counts as a lost connection, and not as the first request's failure.
+    virtual bool may_follow_excess_bytes() const { return false; }
+
     // These remove a request from the pipeline. Its handler gets on_failed() at the end of the event. With
     // return_request(), the failure says that the request may be resent (ClientFailure::returned).
     void return_request(Id id);

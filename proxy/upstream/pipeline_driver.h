@@ -70,6 +70,7 @@ class PipelineDriver : public http::PipelinedConnection {
     void on_peer_expiring() override { retire(); }
     std::size_t sendable(std::size_t pair_bytes) const override { return pipeline_.sendable(pair_bytes); }
     bool front_may_be_discarded() const override { return pipeline_.awaits_proof(); }
+    bool may_follow_excess_bytes() const override { return pipeline_.completed() != 0; }
     void on_request_sending(Id id) override { pipeline_.sending(PipelineRequestId{id}); }
     void on_request_sent(Id id) override { pipeline_.sent(PipelineRequestId{id}); }
     void on_request_abandoned(Id id) override { pipeline_.cancel_request(PipelineRequestId{id}); }

@@ -127,3 +127,15 @@ def test_stale_id_from_a_cache_is_ignored():
         sidecar.get(fields=[("X-Request-Id", "old")])
         prove(sidecar)
         assert upstream.shared and not why_pooled(sidecar, upstream) and alerts(sidecar) == []
+
+
+@pytest.mark.parametrize("odd, status", [(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nlonger", 200),
+                                         (b"HTTP/1.1 200 OK\r\nNo Name: 1\r\n\r\n", 502)],
+                         ids=["excess", "malformed"])
+def test_a_faulty_response_does_not_fail_the_next_request(odd, status):
+    upstream = PipeliningUpstream(lambda _, target: odd if target == "/odd" else None, latency=0)
+    with in_front_of(upstream) as sidecar:
+        prove(sidecar)
+        with send_together(sidecar, "/odd", "/next") as client:
+            assert client.response().status == status
+            assert client.response().body == b"/next"

@@ -169,14 +169,32 @@ TEST_F(PipelineDriverTest, BytesReadInTheSameTurnAsTheRequestAreNotItsResponse) 
     EXPECT_EQ(end_, PipelineEnd::kUnsolicited);
 }
 
-TEST_F(PipelineDriverTest, MalformedBytesFailOnlyTheFirstRequest) {
-    open();
-    send_requests(3);
+TEST_F(PipelineDriverTest, AMalformedFirstResponseFailsItsRequest) {
+    open_unproven();
+    send_requests(2);
     server_->send("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n");
     ASSERT_TRUE(run_.until([&] { return gone_ && all_over(); }));
     EXPECT_EQ(request(0).heard, "protocol;");
     EXPECT_EQ(request(1).heard, "returned;");
+}
+
+TEST_F(PipelineDriverTest, ExcessBytesAfterAResponseFailNoLaterRequest) {
+    open();
+    send_requests(3);
+    server_->send(response("r0") + "excess" + response("r1"));
+    ASSERT_TRUE(run_.until([&] { return gone_ && all_over(); }));
+    EXPECT_EQ(request(0).heard, "200;end;");
+    EXPECT_EQ(request(1).heard, "returned;");
     EXPECT_EQ(request(2).heard, "returned;");
+}
+
+TEST_F(PipelineDriverTest, AMalformedBodyFailsItsOwnRequest) {
+    open();
+    send_requests(2);
+    server_->send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nno size\r\n");
+    ASSERT_TRUE(run_.until([&] { return gone_ && all_over(); }));
+    EXPECT_EQ(request(0).heard, "200;protocol;");
+    EXPECT_EQ(request(1).heard, "returned;");
 }
 
 TEST_F(PipelineDriverTest, ProtocolSwitchFailsTheFirstRequest) {
