@@ -65,6 +65,7 @@ inline constexpr AlertRow kRows[] = {
 
     {"endpoints_unusable",                kNone,       kFailures, kEndsIt,     kIfFailing},
     {"pipelining_out_of_order",           kNone,       {},        kEndsIt,     kFinding},
+    {"pipelining_without_echo",           kNone,       {},        kIgnored,    kNote},
     {"requests_waiting",                  kNone,       kFailures, kEndsIt,     kIfFailing, 1s},
     {"cluster_paused",                    kNone,       {},        kIgnored,    kIfFailing},
     {"discovery_failing",                 kNone,       {},        kEndsIt,     kIfFailing},

@@ -137,6 +137,10 @@ void describe(FieldVisitor& v, PipeliningSettings& s) {
         {.doc = "How long one response may block a pipelined connection, whether the endpoint or a slow "
                 "client causes the delay. After this time, the response keeps the connection to itself. The "
                 "requests queued behind it are resent once, and new requests use other connections."});
+    v.field("trust_order", s.trust_order,
+            {.doc = "Pipelines requests even if the endpoint does not [echo their "
+                    "`X-Request-Id`](../guides/pipelining.md#echo-the-request-id). **If the endpoint then "
+                    "responds out of order, clients get each other's responses.**"});
 }
 
 void describe(FieldVisitor& v, ClusterSettings& s) {

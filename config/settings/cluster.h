@@ -72,6 +72,7 @@ struct PipeliningSettings {
     std::uint32_t connections = 2;
     std::uint32_t depth = 64;
     Duration stall_timeout = 1s;
+    bool trust_order = false;
     friend bool operator==(const PipeliningSettings&, const PipeliningSettings&) = default;
 };
 

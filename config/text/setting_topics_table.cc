@@ -157,7 +157,7 @@ constexpr Topic kTopics[] = {
      "[[cluster]]"},
     {"", "grpc http2 h2 h2c http_version", "to speak HTTP/2 or gRPC to an upstream", R"(protocol = "http2")",
      "[[cluster]]"},
-    {"", "pipelining pipeline pipelined", "to pipeline requests to a server that responds in order",
+    {"", "pipelining pipeline pipelined", "to pipeline requests to a server that echoes X-Request-Id",
      "pipelining = {}", "[[cluster]]"},
     {"", "batching coalesce bulk", "to merge requests into batched calls",
      R"(batch = { format = "json-array", max_items = 100 })", "[[route]]"},

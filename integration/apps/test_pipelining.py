@@ -29,6 +29,7 @@ FAULTY = {
     "gunicorn-asgi": ("uvicorn", "/usr/local/lib/outrider-tests/gunicorn/bin/gunicorn -k asgi "
                       "--asgi-lifespan off --bind 127.0.0.1:{port} main:app", "the second of two"),
     "netty": ("netty", f"java -cp {CLASS_PATH} App.java", "out of order"),
+    "netty without echo": ("netty", f"java -cp {CLASS_PATH} App.java", "did not echo"),
 }
 
 
@@ -72,7 +73,8 @@ def test_each_client_gets_its_own_response(name, more, rng):
     with make_server(name) as server:
         # The harness adds the listener, on a free port.
         text = ConfigText(GUIDE[GUIDE.index("[[route]]"):]).replace(":3000", f":{server.port}")
-        text = text.replace("pipelining = {}", f"pipelining = {{{more}}}")
+        settings = filter(None, [more, "" if name.startswith("netty") else "trust_order = true"])
+        text = text.replace("pipelining = {}", f"pipelining = {{{', '.join(settings)}}}")
         with Sidecar(text) as sidecar, \
                 concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
             results = sum(pool.map(read_items, [sidecar] * CLIENTS, rng.sample(range(10**6), CLIENTS)), [])

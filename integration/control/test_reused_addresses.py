@@ -131,7 +131,7 @@ WAYS = {
     "key": (LARGE[:200_000], lambda body: json_bytes(body, ("Idempotency-Key", f"key-{next(NUMBERS)}")),
             {"routed": {"idempotency": {"store": "keys"}}, "more": STORE}),
     "batch": (b"1", json_bytes, {"routed": {"batch": BATCH}}),
-    "pipelined": (b"", lambda _: request_bytes(), {"pipelining": {}}),
+    "pipelined": (b"", lambda _: request_bytes(), {"pipelining": {"trust_order": True}}),
     "panic": (b"x", json_bytes, {"panic_percent": 100}),
     "header_rule": (b"x", json_bytes, {"routed": {"headers": {"request": {"set": {FIELD: "mail"}}}}}),
     "own_name": (b"x", lambda body: json_bytes(body, (FIELD, "shop")), {}),

@@ -139,7 +139,7 @@ def test_an_upstream_that_reads_late_gets_the_whole_request(serve):
 def test_a_keyed_read_is_not_pipelined(serve):
     with endpoints(gate := Gate(SUCCEEDS)) as (app,):
         sidecar = serve(app.port, idempotency={"methods": ["GET"]}, retry={"on": ["reset"]},
-                        cluster_keys={"read_timeout": "100ms", "pipelining": {}})
+                        cluster_keys={"read_timeout": "100ms", "pipelining": {"trust_order": True}})
         key = time_out(sidecar, fields=[], method="GET", body=None)
         gate.open()
         wait_until(lambda: state_of(sidecar, key) == "done")

@@ -79,7 +79,7 @@ def some_cluster(rng, name, ports):
     if rng.random() < 0.3:
         keys["outlier"] = {"consecutive_failures": 2, "ejection": "50ms", "max_ejected_percent": 100}
     if rng.random() < 0.3:
-        keys["pipelining"] = {"stall_timeout": "100ms"}
+        keys["pipelining"] = {"trust_order": True, "stall_timeout": "100ms"}
     limits = {"hold": rng.choice(["0s", "300ms", "2s"]), "max_connections": rng.choice([0, 0, 4])}
     return cluster(name, *rng.sample(ports, rng.randint(1, len(ports))), limits=limits, **keys)
 

@@ -147,7 +147,7 @@ class Member(Node):
                 + cluster("early", host + ":${EARLY}", health=HEALTH, protocol="http2", reuse=reuse,
                           idle_timeout=pick(IDLE))
                 + cluster("http1", host + ":${HTTP1}", reuse=reuse,
-                          health=HEALTH, **pick([{}, {"pipelining": {}}]))
+                          health=HEALTH, **pick([{}, {"pipelining": {"trust_order": True}}]))
                 + cluster("http2", host + ":${HTTP2}", health=HEALTH, protocol="http2", reuse=reuse,
                           idle_timeout=pick(IDLE)))
 

@@ -82,8 +82,27 @@ void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cl
     out.push_back(
         {.id = {"pipelining_out_of_order", cluster.name},
          .what = "Cluster " + cluster.name + ": an endpoint responded to pipelined requests out of order",
-         .action = "Turn pipelining off. Outrider withheld that response, but a response "
+         .action = "Turn pipelining off. Outrider withheld that response, but with trust_order, a response "
                    "without X-Request-Id would reach the wrong client.",
+         .details = std::move(details)});
+}
+
+void check_echo(std::vector<Alert>& out, const config::ClusterSettings& cluster,
+                const std::vector<EndpointStatus>& statuses) {
+    if (!cluster.pipelining || cluster.pipelining->trust_order) return;
+    std::vector<std::string> details;
+    for (const EndpointStatus& status : statuses) {
+        if (status.omits_echo && details.size() < kDetailsMax)
+            details.push_back(status.id + " uses pooled connections.");
+    }
+    if (details.empty()) return;
+    out.push_back(
+        {.id = {"pipelining_without_echo", cluster.name},
+         .what =
+             "Cluster " + cluster.name + ": pipelining is off for an endpoint that did not echo X-Request-Id",
+         .action = "Make the service copy the request's X-Request-Id header into every response, including "
+                   "errors. If the server is known to respond in order, add trust_order = true to the "
+                   "cluster's pipelining table instead.",
          .details = std::move(details)});
 }
 
@@ -409,6 +428,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
         const std::vector<EndpointStatus> statuses = cluster.health->statuses();
         check_endpoints(out, server.snapshot(), cluster.settings->name, statuses);
         check_pipelining(out, *cluster.settings, statuses);
+        check_echo(out, *cluster.settings, statuses);
         check_discovery(out, server.discovery(), *cluster.settings);
         check_waiting(out, cluster, server.pauses().current(), statuses);
     }

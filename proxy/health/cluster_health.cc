@@ -321,6 +321,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
         status.usable = member->usable();
         status.busy = member->busy();
         status.reorders = member->reorders();
+        status.omits_echo = member->omits_echo();
         status.since = member->checked_since_;
         status.cold = member->cold();
         if (status.cold) {

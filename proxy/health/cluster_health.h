@@ -84,6 +84,10 @@ class EndpointHealth {
     bool record_reordering() { return !reorders_.exchange(true, std::memory_order_relaxed); }
     bool reorders() const { return reorders_.load(std::memory_order_relaxed); }
 
+    // Records whether the endpoint has lately failed to echo the ID of a request on a pipelined connection.
+    void set_omits_echo(bool omits) { omits_echo_.store(omits, std::memory_order_relaxed); }
+    bool omits_echo() const { return omits_echo_.load(std::memory_order_relaxed); }
+
   private:
     friend class ClusterHealth;
     static constexpr std::uint8_t kUnhealthy = 1;
@@ -107,6 +111,7 @@ class EndpointHealth {
     std::atomic<bool> probe_refused_{false};
     std::atomic<bool> responded_{false};
     std::atomic<bool> reorders_{false};
+    std::atomic<bool> omits_echo_{false};
     std::atomic<Instant> alive_at_{Instant::min()};
 
     // These members are guarded by ClusterHealth::mutex_.
@@ -139,6 +144,7 @@ struct EndpointStatus {
     bool unchecked = false;     // the state is "new"
     bool avoided = false;       // never set while cold
     bool reorders = false;      // see record_reordering()
+    bool omits_echo = false;    // see set_omits_echo()
     std::string start_failure;  // see record_start_failure()
 };
 

@@ -141,7 +141,8 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     if (fresh) options.idle_max = Duration(0);
     if (can_pipeline()) {
         options.pipeline_user = request_->pipeline_user();
-        options.request_id = context.request_id;
+        const bool sends_id = !filters::sets_or_removes(context.route->request_headers, "X-Request-Id");
+        if (sends_id) options.request_id = context.request_id;
     }
     return options;
 }

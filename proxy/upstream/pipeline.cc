@@ -20,7 +20,9 @@ std::size_t Pipeline::sendable(std::size_t pair_bytes) const {
     if (proof_ == Proof::kPassed) return depth_;
     const bool awaits_response = !queue_.empty() && queue_.front().stage != Stage::kUnsent;
     if (awaits_response) return 0;
-    return pair_bytes <= kProofBytesMax ? 2 : 1;
+    // A verified pipeline that is still open has had an echo in each of its responses.
+    const bool may_pair = order_ == ResponseOrder::kTrusted || completed_ != 0;
+    return may_pair && pair_bytes <= kProofBytesMax ? 2 : 1;
 }
 
 bool Pipeline::carries(RequestTag tag) const {
@@ -82,10 +84,18 @@ bool Pipeline::names_later_request(RequestTag tag) const {
     return std::ranges::any_of(queue_, is_named) || contains(handed_back_, tag);
 }
 
+bool Pipeline::lacks_echo(const ResponseHead& head) const {
+    return order_ == ResponseOrder::kVerified &&
+           (head.tag == RequestTag::kNone || head.tag != queue_.front().tag);
+}
+
 std::optional<PipelineEnd> Pipeline::why_withheld(const ResponseHead& head) const {
     if (queue_.empty() || queue_.front().stage == Stage::kUnsent || responding_)
         return PipelineEnd::kUnsolicited;
     if (names_later_request(head.tag)) return PipelineEnd::kReordered;
+    const bool others_were_sent =
+        !handed_back_.empty() || (queue_.size() > 1 && queue_[1].stage != Stage::kUnsent);
+    if (others_were_sent && lacks_echo(head)) return PipelineEnd::kNoEcho;
     if (!awaits_proof()) return std::nullopt;
 
     // The "proof" tests whether the server handles two requests that arrive together (pipeline.h), and this
@@ -109,6 +119,9 @@ Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
     } else if (queue_.front().stage != Stage::kSent) {
         last_response_ = PipelineEnd::kEarlyResponse;
         hand_back(1, delivery.unfinished);  // later requests are still unsent
+    } else if (lacks_echo(head)) {
+        last_response_ = PipelineEnd::kNoEcho;
+        hand_back(1, delivery.unfinished);
     }
 
     return delivery;
@@ -184,6 +197,8 @@ std::string_view to_text(PipelineSupport::Unfit unfit) {
             return "its connections break whenever more than one request waits on them";
         case PipelineSupport::Unfit::kDiscards:
             return "it has not served the second of two requests that were sent together";
+        case PipelineSupport::Unfit::kNoEcho:
+            return "it did not echo X-Request-Id, and pipelining.trust_order is not set";
     }
 
     return "unknown";
@@ -204,6 +219,7 @@ std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pip
     if (!can_pipeline(now)) return std::nullopt;
     if (end == PipelineEnd::kHttp10) return mark_unfit(Unfit::kHttp10, now);
     if (end == PipelineEnd::kProofFailed) return mark_unfit(Unfit::kDiscards, now);
+    if (end == PipelineEnd::kNoEcho) return mark_unfit(Unfit::kNoEcho, now);
 
     // Servers send an unsolicited 408 before closing an idle connection. That is harmless as long as no
     // request is in flight.

@@ -27,8 +27,10 @@
 //     request's place. A proof applies only to its own connection, because a deployment may change the
 //     server.
 //   * Some respond in the order in which their handlers finish. Only an echoed X-Request-Id shows that: a
-//     response with the id of a later request ends the pipeline. Any other id means nothing, since caches
-//     return old ids.
+//     response with the id of a later request ends the pipeline. With ResponseOrder::kTrusted, any other id
+//     means nothing, since caches return old ids. With kVerified, the connection carries one request at a
+//     time until a response has echoed its id. A response without the echo ends the pipeline, and is
+//     delivered only if no other request was sent that it could belong to.
 //
 // Invariants
 //   * Each pushed request exits exactly once. It gets its response, is dropped because its client has left,
@@ -67,6 +69,9 @@ struct PipelineUser {
     friend bool operator==(const PipelineUser&, const PipelineUser&) = default;
 };
 
+// Says whether a response must echo its request's id, or the upstream is known to respond in order.
+enum class ResponseOrder : std::uint8_t { kVerified, kTrusted };
+
 // Says why a pipeline ended.
 enum class PipelineEnd : std::uint8_t {
     kBroke,          // unexpected reset or EOF
@@ -79,6 +84,7 @@ enum class PipelineEnd : std::uint8_t {
     kProofFailed,    // second request lost or refused
     kProofLate,      // second request was only slow
     kReordered,      // a later request's response came
+    kNoEcho,         // a response lacked its request's id
 };
 
 // Lists the requests that an ending pipeline leaves without a complete response, in their order.
@@ -90,7 +96,7 @@ struct Unfinished {
 class Pipeline {
   public:
     // `depth` is the highest number of requests in flight.
-    explicit Pipeline(std::size_t depth) : depth_(depth) {}
+    Pipeline(std::size_t depth, ResponseOrder order) : depth_(depth), order_(order) {}
 
     enum class Refusal : std::uint8_t { kNone, kEnded, kFull };
 
@@ -193,11 +199,13 @@ class Pipeline {
     // Returns why the front request must not get this response, if there is a reason.
     std::optional<PipelineEnd> why_withheld(const ResponseHead& head) const;
     bool names_later_request(RequestTag tag) const;
+    bool lacks_echo(const ResponseHead& head) const;
 
     // Hands back the requests from `first` on.
     void hand_back(std::size_t first, Unfinished& out);
 
     std::size_t depth_;
+    ResponseOrder order_;
     std::deque<Entry> queue_;  // the front's response is next
     std::optional<PipelineEnd> end_;
 
@@ -217,7 +225,8 @@ class Pipeline {
 // Learns from how its pipelines end whether an upstream supports pipelining. Each worker has
 // one per endpoint.
 //
-//   * HTTP/1.0, an unsolicited response, and a proof that fails or stalls make the upstream unfit at once.
+//   * HTTP/1.0, an unsolicited response, a missing echo, and a proof that fails or stalls make the upstream
+//     unfit at once.
 //   * So do kEndsMax consecutive pipelines with fewer than kResponsesMin responses, each closed by a response
 //     or broken with at least two requests in flight. (A break with one request says nothing about
 //     pipelining.) Ends within kSameEvent of a counted end are ignored, since one restart may cause them all.
@@ -234,7 +243,7 @@ class PipelineSupport {
     static constexpr Duration kRetryAfterMax = std::chrono::hours(1);
 
     // Names the reasons against pipelining; to_text() explains each.
-    enum class Unfit : std::uint8_t { kHttp10, kUnsolicited, kCloses, kBreaks, kDiscards };
+    enum class Unfit : std::uint8_t { kHttp10, kUnsolicited, kCloses, kBreaks, kDiscards, kNoEcho };
 
     // Returns false while requests must take pooled connections, which carry one request at a time.
     bool can_pipeline(Instant now) const { return !unfit_ || now >= retry_at_; }

@@ -37,10 +37,10 @@ class PipelineOwner {
 
 class PipelineDriver : public http::PipelinedConnection {
   public:
-    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains `depth`.
+    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains `depth` and `order`.
     PipelineDriver(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
-                   http::ParserScratch& scratch, std::size_t depth)
-        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth) {}
+                   http::ParserScratch& scratch, std::size_t depth, ResponseOrder order)
+        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth, order) {}
 
     ~PipelineDriver() override = default;
 

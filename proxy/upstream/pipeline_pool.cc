@@ -70,6 +70,8 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     if (!context_.settings.pipelining || context_.retired || endpoint->removed() || !is_pipelinable(head) ||
         reorders(*endpoint) || !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
         return nullptr;
+    // The service cannot echo the request's id if the route replaces or removes it.
+    if (!limits().trust_order && tag == RequestTag::kNone) return nullptr;
     if (!may_share(user)) {
         ++endpoint->pipelines.kept_apart;
         return nullptr;
@@ -168,8 +170,9 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     // if that test stalled and there is no read_timeout, it is still open.
     if (pipelines.support.unfit()) retire(*endpoint);
 
+    const ResponseOrder order = limits().trust_order ? ResponseOrder::kTrusted : ResponseOrder::kVerified;
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
-                                            limits().depth);
+                                            limits().depth, order);
     connection->cluster = Ref<RefCounted>(&context_.cluster);
     connection->endpoint = endpoint;
     connection->budget = &context_.loop.budget();
@@ -196,6 +199,11 @@ void PipelinePool::retire(Endpoint& endpoint) {
         connection->retire();
 }
 
+void PipelinePool::forget_missing_echo(Endpoint& endpoint) {
+    PipelineSupport& support = endpoint.pipelines.support;
+    if (support.unfit() == PipelineSupport::Unfit::kNoEcho) support.mark_fit();
+}
+
 std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
     std::size_t total = 0;
     for (const UpstreamPipeline* const connection : endpoint.pipelines.connections)
@@ -220,6 +228,12 @@ void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
         connection.marked_fit = true;
         connection.endpoint->pipelines.support.mark_fit();
     }
+
+    // A verified connection ends at the first response without an echo, so all of these responses had one.
+    const Endpoint& endpoint = *connection.endpoint;
+    if (connection.pipeline().completed() == PipelineSupport::kResponsesMin && endpoint.address.health &&
+        endpoint.pipelines.support.can_pipeline(context_.loop.now()))
+        endpoint.address.health->set_omits_echo(false);
 }
 
 void PipelinePool::on_pipeline_stalled(PipelineDriver& driver) {
@@ -250,6 +264,8 @@ void PipelinePool::on_pipeline_gone(PipelineDriver& driver) {
         report_fallback(connection, to_text(*unfit));
     if (was_pooled && pipelines.support.can_pipeline(now)) report_recovery(endpoint);
 
+    if (connection.pipeline().ended() == PipelineEnd::kNoEcho && endpoint.address.health)
+        endpoint.address.health->set_omits_echo(true);
     if (connection.pipeline().ended() == PipelineEnd::kReordered && endpoint.address.health) {
         const bool is_new = endpoint.address.health->record_reordering();
         if (is_new) report_fallback(connection, kReorders);

@@ -40,6 +40,9 @@ class PipelinePool final : private PipelineOwner {
     // Makes the endpoint's connections refuse new requests, and close after their last response.
     static void retire(Endpoint& endpoint);
 
+    // Lets an endpoint that did not echo a request's id try pipelining again at once.
+    static void forget_missing_echo(Endpoint& endpoint);
+
     // Counts the requests on all pipelined connections to the endpoint.
     static std::size_t in_flight(const Endpoint& endpoint);
 

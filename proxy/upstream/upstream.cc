@@ -65,6 +65,10 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
         for (const Ref<Endpoint>& endpoint : all())
             retire_multiplexed(*endpoint);
     }
+    if (next.pipelining && next.pipelining->trust_order) {
+        for (const Ref<Endpoint>& endpoint : all())
+            PipelinePool::forget_missing_echo(*endpoint);
+    }
 
     pending_.release_soon();
 }

@@ -129,7 +129,8 @@ Settings unusual_settings() {
     b.health->kind = HealthKind::kTcp;
     b.health->unhealthy_after = 7;
     b.limits.hold = 5min;
-    a.pipelining = PipeliningSettings{64, 1, 1ms};
+    a.pipelining =
+        PipeliningSettings{.connections = 64, .depth = 1, .stall_timeout = 1ms, .trust_order = true};
     s.clusters = {a, b};
     return s;
 }

@@ -131,14 +131,27 @@ class DiscardingUpstream(PipeliningUpstream):
             await super().serve(reader, writer)
 
 
-class ReorderingUpstream(PipeliningUpstream):
-    """Responds in reverse order to the requests that arrive together, and echoes their ids."""
+class EchoingUpstream(PipeliningUpstream):
+    """Echoes the id of each request, unless its target begins with /mute."""
+
+    order = staticmethod(list)
 
     async def serve(self, reader, writer):
         def echo(head):
-            return response_to(head, re.search(rb"X-Request-Id: \S+", head)[0] + b"\r\n")
+            found = re.search(rb"X-Request-Id: \S+", head)
+            return response_to(head, found[0] + b"\r\n" if found and b" /mute" not in head else b"")
 
-        await serve_each_read(reader, writer, lambda heads: map(echo, reversed(heads)))
+        def respond(heads):
+            self.most = max(self.most, len(heads))
+            return map(echo, self.order(heads))
+
+        await serve_each_read(reader, writer, respond)
+
+
+class ReorderingUpstream(EchoingUpstream):
+    """Responds in reverse order to the requests that arrive together."""
+
+    order = staticmethod(reversed)
 
 
 @contextlib.contextmanager
@@ -160,8 +173,9 @@ def prove(sidecar):
 
 def pipelined(port, **keys):
     """Returns a configuration with pipelining. The long stall_timeout keeps a busy machine from causing a
-    stall, and the tests of stalls override it."""
-    return route(cluster="app") + cluster("app", port, pipelining={"stall_timeout": "1h", **keys})
+    stall, and the tests of stalls override it. Most upstreams of the tests do not echo the request ID."""
+    settings = {"stall_timeout": "1h", "trust_order": True, **keys}
+    return route(cluster="app") + cluster("app", port, pipelining=settings)
 
 
 def counted(sidecar, name):

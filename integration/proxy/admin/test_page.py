@@ -100,7 +100,8 @@ def test_the_keyboard_alone_opens_a_route(pair, browser):
 
 def test_admin_ui_shows_pipelining_and_why_it_is_declined(browser):
     with app(script=lambda exchange: exchange.reply(fields=[(b"Set-Cookie", b"a=b")])) as upstream, \
-         Sidecar(route(cluster="app") + cluster("app", upstream.port, pipelining={})) as one:
+         Sidecar(route(cluster="app")
+                 + cluster("app", upstream.port, pipelining={"trust_order": True})) as one:
         assert one.get().status == one.get().status == 200
         browser.open(f"http://127.0.0.1:{one.admin_port}/")
         wait_until(lambda: "it sets cookies" in browser.text("#more"))

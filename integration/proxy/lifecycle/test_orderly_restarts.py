@@ -19,7 +19,7 @@ PATIENT = {"hold": "60s"}
 # Each entry has an upstream and the settings of its cluster.
 PROTOCOLS = {
     "http1": (ScriptedUpstream, {}),
-    "pipelined": (ScriptedUpstream, {"pipelining": {}}),
+    "pipelined": (ScriptedUpstream, {"pipelining": {"trust_order": True}}),
     "http2": (Http2Upstream, {"protocol": "http2"}),
     "tls": (TlsUpstream, {"tls": "mutual"}),
 }

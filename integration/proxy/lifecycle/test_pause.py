@@ -25,7 +25,7 @@ STORE = toml_table("[store.keys]", {"kind": "memory"})
 POST = {"method": "POST", "body": b""}
 EVENTS = (b"HTTP/1.1 200 OK\r\nContent-Type: Text/Event-Stream; charset=utf-8\r\n"
           b"Transfer-Encoding: chunked\r\n\r\n9\r\ndata: 1\n\n\r\n")
-MODES = {"pooled": {}, "pipelined": {"pipelining": {}}}
+MODES = {"pooled": {}, "pipelined": {"pipelining": {"trust_order": True}}}
 
 
 class Application(ScriptedUpstream):

@@ -480,7 +480,7 @@ def test_an_idle_pipelined_connection_is_not_held(stack):
     arrived = []
     upstream = stack.enter_context(app(script=arrived.append))
     sidecar = stack.enter_context(
-        Sidecar(route(cluster="app") + cluster("app", upstream.port, pipelining={})))
+        Sidecar(route(cluster="app") + cluster("app", upstream.port, pipelining={"trust_order": True})))
     client = stack.enter_context(sidecar.client())
     for count in (1, 2):
         client.send(request_bytes())

@@ -127,7 +127,7 @@ def batching(shop, prove):
     prove(lambda: shop.metric("batch_requests_total", outcome="shared") >= 5)
 
 
-@feature(cluster={"pipelining": {"connections": 1, "stall_timeout": "1h"}})
+@feature(cluster={"pipelining": {"trust_order": True, "connections": 1, "stall_timeout": "1h"}})
 def pipelining(shop, prove):
     # A connection carries one request alone before it is shared.
     shop.send(Order("ann", "menu", "GET"))

@@ -123,7 +123,7 @@ def test_calls_pages_and_tunnels_share_an_http2_cluster_on_a_unix_socket(tmp_pat
 def test_streams_pass_through_routes_meant_for_buffered_requests(keys):
     with GrpcServer() as server, \
          Sidecar(route(cluster="app", **keys)
-                 + cluster("app", server.port, pipelining={})) as sidecar:
+                 + cluster("app", server.port, pipelining={"trust_order": True})) as sidecar:
         with channel(sidecar.port) as through:
             talk = Talk(through)
             for message in (b"a", b"b" * 300_000):

@@ -71,7 +71,7 @@ def test_a_follower_treats_the_body_of_an_upgrade_as_its_leader_does(allowed):
                 assert response.status == (101 if allowed else 200)
 
 
-@pytest.mark.parametrize("pool", [{}, {"reuse": "always"}, {"pipelining": {}}])
+@pytest.mark.parametrize("pool", [{}, {"reuse": "always"}, {"pipelining": {"trust_order": True}}])
 @pytest.mark.parametrize("body", [b"", b"{}"])
 def test_a_declined_upgrade_ends_its_upstream_connection(pool, body):
     with serving(pool=pool, upgrade_with_body=True) as (sidecar, upstream), RawClient(sidecar.port) as client:

@@ -126,7 +126,7 @@ def test_pipelining_comes_back_when_the_endpoint_has_changed():
 def test_near_max_connections_a_slowed_endpoint_still_gets_pipelined_requests():
     with PipeliningUpstream(latency=0.02, in_turn=True) as upstream:
         text = route(cluster="app") + cluster("app", upstream.port, limits={"max_connections": 8},
-                                              pipelining={"stall_timeout": "1h"})
+                                              pipelining={"trust_order": True, "stall_timeout": "1h"})
         with Sidecar(text, workers=1) as sidecar, Clients(sidecar.port) as clients:
             wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
             before = pipelined_count(sidecar)
@@ -189,7 +189,7 @@ def test_an_endpoint_that_refuses_a_pipelined_connection_is_left_out():
     with PipeliningUpstream() as upstream, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         body = route(cluster="app") + cluster("app", closed.getsockname()[1], upstream.port,
-                                              balance="round-robin", pipelining={})
+                                              balance="round-robin", pipelining={"trust_order": True})
         with Sidecar(body) as sidecar:
             assert [sidecar.get().status for _ in range(4)] == [200] * 4
             assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["state"] == "unhealthy"
@@ -357,7 +357,7 @@ def test_timeouts_behind_a_slow_response_do_not_count_against_the_endpoint(limit
         text = (route(name="behind", cluster="app", match={"path": "/behind"}, **limit)
                 + route(name="others", cluster="app")
                 + cluster("app", upstream.port, outlier={"consecutive_failures": 1},
-                          pipelining={"connections": 1, "stall_timeout": "1h"}))
+                          pipelining={"trust_order": True, "connections": 1, "stall_timeout": "1h"}))
         with Sidecar(text) as sidecar, Waiting(sidecar.port) as waiting:
             prove(sidecar)
             slow = waiting.send("/slow")

@@ -7,18 +7,19 @@ import pytest
 
 from harness import clock
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
-from harness.traffic.pipelining import (DiscardingUpstream, PipeliningUpstream, ReorderingUpstream, counted,
-                                        pipelined, prove, send_together)
+from harness.traffic.pipelining import (DiscardingUpstream, EchoingUpstream, PipeliningUpstream,
+                                        ReorderingUpstream, counted, pipelined, prove, send_together)
 from harness.traffic.resilience import Waiting, endpoint_of
 
 STALL_SECONDS = 3
 
 
 @contextlib.contextmanager
-def in_front_of(upstream, **options):
+def in_front_of(upstream, trust_order=True, **options):
     """Yields a sidecar with one pipelined connection, with the clock stopped."""
     with upstream:
-        text = pipelined(upstream.port, connections=1, stall_timeout=f"{STALL_SECONDS}s")
+        text = pipelined(upstream.port, connections=1, stall_timeout=f"{STALL_SECONDS}s",
+                         trust_order=trust_order)
         with Sidecar(text, **options) as sidecar:
             assert sidecar.get(method="POST").status == 200
             with clock.stopped():
@@ -119,6 +120,51 @@ def test_requests_with_one_id_share_no_connection(second_id, kept_apart):
                     + request_bytes("/b", fields=[("X-Request-Id", second_id)]))
         assert [client.response().body for _ in range(2)] == [b"/a", b"/b"]
         assert endpoint_of(sidecar, upstream.port)["kept_apart"] == kept_apart
+
+
+def test_an_endpoint_that_echoes_the_id_is_pipelined_by_default():
+    with in_front_of(upstream := EchoingUpstream(), trust_order=False) as sidecar:
+        prove(sidecar)
+        assert upstream.most == 2 and not why_pooled(sidecar, upstream) and alerts(sidecar) == []
+
+
+def test_an_endpoint_without_the_echo_is_pipelined_only_after_its_order_is_trusted():
+    with in_front_of(upstream := PipeliningUpstream(latency=0), trust_order=False) as sidecar:
+        prove(sidecar)
+        assert counted(sidecar, "pipeline_requests_total") == 1
+        assert "did not echo" in why_pooled(sidecar, upstream)
+        (alert,) = sidecar.json("/overview")["alerts"]
+        assert alert["id"] == "pipelining_without_echo app" and "trust_order = true" in alert["action"]
+
+        assert sidecar.reload(pipelined(upstream.port, connections=1))[0] == 200
+        prove(sidecar)
+        assert upstream.shared and not why_pooled(sidecar, upstream) and alerts(sidecar) == []
+
+
+def test_a_response_without_the_echo_reaches_no_client_while_another_request_waits():
+    with in_front_of(upstream := ReorderingUpstream(), trust_order=False) as sidecar:
+        with send_together(sidecar, "/a", "/mute") as client:
+            assert [client.response().body for _ in range(2)] == [b"/a", b"/mute"]
+        assert upstream.most == 2 and alerts(sidecar) == ["pipelining_without_echo app"]
+
+
+def test_pipelining_resumes_and_the_alert_ends_once_the_endpoint_echoes():
+    with in_front_of(upstream := EchoingUpstream(), trust_order=False) as sidecar:
+        assert sidecar.get("/mute").body == b"/mute"
+        assert alerts(sidecar) == ["pipelining_without_echo app"]
+        clock.advance(301)
+        for _ in range(3):
+            prove(sidecar)
+        assert upstream.most == 2 and alerts(sidecar) == []
+
+
+@pytest.mark.parametrize("rule", [{"remove": ["X-Request-Id"]}, {"set": {"X-Request-Id": "fixed"}}])
+def test_a_request_whose_route_hides_its_id_takes_a_pooled_connection(rule):
+    with EchoingUpstream() as upstream:
+        text = route(cluster="app", headers={"request": rule}) + cluster("app", upstream.port, pipelining={})
+        with Sidecar(text) as sidecar:
+            assert sidecar.get("/a").body == b"/a"
+            assert counted(sidecar, "pipeline_requests_total") == 0 and alerts(sidecar) == []
 
 
 def test_stale_id_from_a_cache_is_ignored():

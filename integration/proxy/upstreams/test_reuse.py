@@ -17,7 +17,7 @@ from harness.traffic.resilience import Gate, Subject, cluster_of, endpoints, por
 from harness.upstream import ScriptedUpstream
 
 STORE = '\n[store.keys]\nkind = "memory"\n'
-MODES = {"default": {}, "always": {"reuse": "always"}, "pipelined": {"pipelining": {}}}
+MODES = {"default": {}, "always": {"reuse": "always"}, "pipelined": {"pipelining": {"trust_order": True}}}
 
 
 @pytest.fixture(scope="module")

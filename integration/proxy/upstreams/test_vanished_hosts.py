@@ -18,7 +18,7 @@ from harness.wire import Truncated
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.realtime]
 
 GONE, SLOW = "10.9.0.2", "10.9.1.2"
-KINDS = {"pooled": {}, "pipelined": {"pipelining": {}}, "http2": {"protocol": "http2"}}
+KINDS = {"pooled": {}, "pipelined": {"pipelining": {"trust_order": True}}, "http2": {"protocol": "http2"}}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 # This is more than a server's receive buffer holds.
 LARGE = bytes(50_000) + b"the end"

@@ -102,7 +102,7 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         close_driver();
         gone_ = false;
         end_.reset();
-        driver_ = new PipelineDriver(run_.loop(), *this, limits_, scratch_, 64);
+        driver_ = new PipelineDriver(run_.loop(), *this, limits_, scratch_, 64, ResponseOrder::kTrusted);
     }
     void accept() {
         ASSERT_TRUE(run_.until([&] { return driver_->connected(); }));

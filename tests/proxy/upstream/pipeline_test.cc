@@ -13,6 +13,7 @@ using Refusal = Pipeline::Refusal;
 
 const Instant t0{1000s};
 constexpr std::size_t kDepth = 4;
+constexpr ResponseOrder kTrusted = ResponseOrder::kTrusted;
 
 void push(Pipeline& pipeline, std::uint64_t id) {
     pipeline.push(Id{id}, RequestTag{id});
@@ -29,7 +30,7 @@ void respond(Pipeline& pipeline) {
 
 // Returns a pipeline that has sent the requests 101 and 102 together, and has the first response.
 Pipeline in_proof(std::size_t depth = kDepth) {
-    Pipeline pipeline(depth);
+    Pipeline pipeline(depth, kTrusted);
     send(pipeline, 101);
     send(pipeline, 102);
     respond(pipeline);
@@ -42,7 +43,7 @@ Pipeline proven(std::size_t depth = kDepth) {
 }
 
 TEST(Pipeline, ResponsesBelongToRequestsInTheirOrder) {
-    Pipeline pipeline(kDepth);
+    Pipeline pipeline(kDepth, kTrusted);
     send(pipeline, 1);
     send(pipeline, 2);
     EXPECT_EQ(pipeline.front(), Id{1});
@@ -79,7 +80,7 @@ TEST(Pipeline, IsFullAtItsDepth) {
 }
 
 TEST(Pipeline, OnlyTheResponsesToTwoRequestsOfOneWriteProveAConnection) {
-    Pipeline pipeline(kDepth);
+    Pipeline pipeline(kDepth, kTrusted);
     for (std::uint64_t lone = 1; lone <= 20; ++lone) {
         send(pipeline, lone);
         EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), 0u);
@@ -109,7 +110,7 @@ TEST(Pipeline, ABreakOrARefusalOfTheSecondRequestFailsTheProof) {
 }
 
 TEST(Pipeline, OutsideTheProofA400IsAResponse) {
-    for (Pipeline pipeline : {Pipeline(kDepth), proven()}) {
+    for (Pipeline pipeline : {Pipeline(kDepth, kTrusted), proven()}) {
         send(pipeline, 1);
         EXPECT_EQ(pipeline.response_head({.status = 400}).to, Id{1});
     }
@@ -155,6 +156,55 @@ TEST(Pipeline, OldUnsentAndUnknownTagsAreIgnored) {
         push(pipeline, 3);
         EXPECT_EQ(pipeline.response_head({.tag = RequestTag{tag}}).to, Id{1});
     }
+}
+
+void echo(Pipeline& pipeline, std::uint64_t id) {
+    EXPECT_EQ(pipeline.response_head({.tag = RequestTag{id}}).to, Id{id});
+    pipeline.response_end();
+}
+
+// Returns a proven pipeline that requires the echo, and has sent the requests 1 and 2.
+Pipeline verified() {
+    Pipeline pipeline(kDepth, ResponseOrder::kVerified);
+    EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), 1u);
+    send(pipeline, 100);
+    echo(pipeline, 100);
+    EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), 2u);
+    send(pipeline, 101);
+    send(pipeline, 102);
+    echo(pipeline, 101);
+    echo(pipeline, 102);
+    send(pipeline, 1);
+    send(pipeline, 2);
+    return pipeline;
+}
+
+TEST(Pipeline, AResponseWithoutTheEchoIsWithheldIfItCouldBeAnotherRequests) {
+    for (const RequestTag tag : {RequestTag::kNone, RequestTag{102}, RequestTag{77}}) {
+        Pipeline shared = verified();
+        EXPECT_THAT(shared.response_head({.keep_alive = false, .tag = tag}).unfinished.resend,
+                    ElementsAre(Id{1}, Id{2}));
+        EXPECT_EQ(shared.ended(), PipelineEnd::kNoEcho);
+
+        Pipeline abandoned = verified();
+        abandoned.cancel_request(Id{2});
+        EXPECT_THAT(abandoned.response_head({.tag = tag}).unfinished.resend, ElementsAre(Id{1}));
+
+        Pipeline stalled = verified();
+        stalled.release_behind();
+        EXPECT_THAT(stalled.response_head({.tag = tag}).unfinished.resend, ElementsAre(Id{1}));
+    }
+}
+
+TEST(Pipeline, AResponseWithoutTheEchoToTheOnlySentRequestIsDeliveredAndIsTheLast) {
+    Pipeline pipeline = verified();
+    echo(pipeline, 1);
+    push(pipeline, 3);
+    const Pipeline::Delivery head = pipeline.response_head({});
+    EXPECT_EQ(head.to, Id{2});
+    EXPECT_THAT(head.unfinished.resend, ElementsAre(Id{3}));
+    EXPECT_EQ(pipeline.response_end().to, Id{2});
+    EXPECT_EQ(PipelineSupport().ended(pipeline, t0), PipelineSupport::Unfit::kNoEcho);
 }
 
 TEST(Pipeline, ASlowClientKeepsTheConnectionAndThoseBehindAreHandedBack) {
@@ -325,7 +375,7 @@ using Unfit = PipelineSupport::Unfit;
 
 // Returns a pipeline with two requests in flight that broke after `responses` responses.
 Pipeline broken_after(int responses, int in_flight = 2) {
-    Pipeline pipeline(64);
+    Pipeline pipeline(64, kTrusted);
     for (int i = 0; i < responses + in_flight; ++i) {
         send(pipeline, static_cast<std::uint64_t>(i));
     }
@@ -336,7 +386,7 @@ Pipeline broken_after(int responses, int in_flight = 2) {
     return pipeline;
 }
 Pipeline closed_at_once() {
-    Pipeline pipeline(kDepth);
+    Pipeline pipeline(kDepth, kTrusted);
     send(pipeline, 1);
     pipeline.response_head({.version_minor = 1, .keep_alive = false});
     pipeline.response_end();
@@ -368,7 +418,7 @@ TEST(PipelineSupport, AStalledProofFallsBackUntilItsLateResponse) {
 
 TEST(PipelineSupport, Http10FallsBackAtOnceAndIsTriedAgainLater) {
     PipelineSupport support;
-    Pipeline pipeline(kDepth);
+    Pipeline pipeline(kDepth, kTrusted);
     send(pipeline, 1);
     pipeline.response_head({.version_minor = 0, .keep_alive = false});
     pipeline.response_end();

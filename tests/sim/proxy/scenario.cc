@@ -63,7 +63,7 @@ std::string cluster_toml(Scenario& scenario, Dice& dice) {
     out += text_setting("read_timeout", dice.one_of({"200ms", "10s"}));
     out += text_setting("idle_timeout", dice.one_of({"10ms", "55s", "55s"}));
     if (dice.chance(0.3)) {
-        out += "[cluster.pipelining]\n" + setting("connections", dice.one_of({1, 2}));
+        out += "[cluster.pipelining]\ntrust_order = true\n" + setting("connections", dice.one_of({1, 2}));
         out += setting("depth", dice.one_of({2, 64}));
         out += text_setting("stall_timeout", dice.one_of({"20ms", "1s"}));
     }
