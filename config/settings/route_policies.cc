@@ -8,6 +8,12 @@ constexpr Choice<BatchFormat> kBatchFormats[] = {
     {"json-field", BatchFormat::kJsonField}, {"json-array", BatchFormat::kJsonArray},
     {"ndjson", BatchFormat::kNdjson},        {"json-rpc", BatchFormat::kJsonRpc}};
 
+// The empty pointer names the whole document (RFC 6901 section 5).
+Result<std::string> parse_results_pointer(std::string_view text) {
+    if (text.empty()) return std::string();
+    return parse_json_pointer(text);
+}
+
 void describe_backoff(FieldVisitor& v, RetrySettings& s) {
     v.field("base", s.backoff_base, {0s, 5min},
             {.doc = "The upper bound of the first wait. The actual wait is a random time between 0 and the "
@@ -106,14 +112,14 @@ void describe(FieldVisitor& v, BatchSettings& s) {
         "format", s.format, kBatchFormats,
         {.required = "format = \"lines\"",
          .doc = "The format of a batched call and its response. Use `lines` and `influx` only if the clients "
-                "trust each other and every row is self-contained, with no header row or SQL in the body."});
+                "trust each other and every row is self-contained, with no header row in the body."});
     v.field("path", s.path, parse_path,
             {.unset = "the request's path",
              .values = "a path",
              .doc = "The path of your service's bulk endpoint, which receives batched calls as POST "
                     "requests. `rewrite.prefix` does not apply to it."});
     v.list("queries", s.queries, parse_any_text, {1, 256},
-           {.unset = "any",
+           {.unset = "any; with `lines`, only requests without a query string",
             .values = "query strings, without the `?`",
             .doc = "Batches only the requests that have one of these query strings, such as `\"query=INSERT "
                    "INTO events FORMAT JSONEachRow\"`. Parameters are compared after decoding, in any order. "
@@ -128,11 +134,13 @@ void describe(FieldVisitor& v, BatchSettings& s) {
              .values = "a JSON pointer",
              .doc = "The location of the array of items in a request, such as `\"/instances\"`. A single "
                     "string there counts as one item. Required with `json-field`."});
-    v.field("results", s.results, parse_json_pointer,
-            {.unset = "none",
+    // With json-field, the empty string is a value, which a printer must not omit.
+    v.field("results", s.results, parse_results_pointer,
+            {.unset = s.format == BatchFormat::kJsonField ? "" : "none",
              .values = "a JSON pointer",
              .doc = "The location of the response array that has one result per item, such as "
-                    "`\"/predictions\"`. Required with `json-field`."});
+                    "`\"/predictions\"`. Use `\"\"` if the whole response is that array. Required with "
+                    "`json-field`."});
     v.field("renumber", s.renumber, parse_member_name,
             {.unset = "none",
              .values = "a JSON field name",

@@ -13,10 +13,10 @@
 // be forwarded alone (kBypass).
 //
 // In the other formats a member must be exactly one JSON value: well-formed UTF-8, no byte order mark, nested
-// at most depth_max deep, and nothing after it. Any other body is refused (400) before it can break the call
-// for others. Surrounding whitespace is trimmed. An NDJSON member with a line break between tokens is
-// minified. Values are joined and split as written, never parsed and printed again, so no number
-// changes its digits.
+// at most depth_max deep, and nothing after it. json-array and ndjson refuse any other body (400) before it
+// can break the call for others. Surrounding whitespace is trimmed. An NDJSON member with a line break
+// between tokens is minified. Values are joined and split as written, never parsed and printed again, so no
+// number changes its digits.
 //
 // With `envelope`, each response element is an object {"status": 201, "headers": {"Location": "/7"}, "body":
 // …}. The status is 200 to 999. The optional headers are strings or arrays of strings. The optional body is
@@ -27,9 +27,14 @@
 //   * A member is an object with a non-empty array or a single string at `items`. Members share a call only
 //     if they are equal apart from their items (Decision::rest). The call is built around its first member.
 //   * Each member gets the response with only its own results. The response may contain NaN and Infinity.
+//   * If `results` is empty, the whole response is the array of results.
 //   * Even a response to a single member is rejected as unsplittable if it contains a second array with one
 //     element per item. In a shared call, every member would see that whole array, including other clients'
 //     data.
+//   * All other values in the response are copied to each member, and may quote an item, as a list of errors
+//     does. A response is therefore unsplittable if it has a value where an earlier response had none, or if
+//     an array differs. So it is if a string differs, and has whitespace or is also in an item. Other values,
+//     such as ids and timings, may differ. Null, "" and [] count as no value.
 //   * Each number in the response's top-level property "usage" is divided among the members, in proportion to
 //     the bytes of their items. The shares add up to the whole.
 //   * `renumber` names the property of a result that holds the index of its item. That index is rewritten to
@@ -37,14 +42,16 @@
 //
 // JSON-RPC 2.0 (jsonrpc.org/specification)
 //   * A member is a request object: "jsonrpc": "2.0", a method, and at most one id (string, number or null).
-//     A client's own array of requests is kBypass: it is sent upstream alone and unchanged. So is a request
-//     with a property name that differs from these only by case ("ID"), because servers disagree about which
-//     one applies.
+//     Any other body, such as a request of version 1.0 or a client's own array of requests, is kBypass: it is
+//     sent upstream alone and unchanged. So is a request with a property name that differs from these only by
+//     case ("ID"), because servers disagree about which one applies.
 //   * Ids of different clients may be equal; replacing them makes each unique in its call.
 //   * A request without id is a notification and has no response. It is part of the call, and its client gets
 //     204 when the call succeeds. If all members are notifications, the response may be empty.
 //   * An error object with a member's id affects only that member.
-//   * The response to a list of one may be a bare object with that member's id, as MCP servers send.
+//   * An error object whose id is null or absent goes to the only member without a response, unchanged. If it
+//     could be about several members, none gets it.
+//   * The response to a list of one may be a bare object, as MCP servers send.
 //
 // Errors in a response affect
 //   * the whole call (split() fails): larger than response_bytes_max; not JSON, too deep, not an array
@@ -52,8 +59,7 @@
 //     members; for json-field, a wrong count or wrong numbers; for lines and influx, any body.
 //   * one member (Part::error): its line is not JSON; its element is not an envelope; for json-rpc, no
 //     response with its id, or several (none can be trusted).
-//   * no member: a json-rpc response with an unknown id (the string "1" is not 1), no id,
-//     or two ids.
+//   * no member: any other json-rpc response with an unknown id (the string "1" is not 1), no id, or two ids.
 //
 // BatchAdmission and BatchSplitter reuse their buffers, which at worst take about 15 times
 // response_bytes_max. Neither class is thread-safe.
@@ -75,6 +81,7 @@
 #include "base/policy_kinds.h"
 #include "base/result.h"
 #include "base/units.h"
+#include "filters/batch/response_history.h"
 #include "filters/batch_outcome.h"
 
 namespace outrider {
@@ -197,7 +204,11 @@ class BatchSplitter {
 
     // Splits the body of a 2xx response to batch_body(format, items) into one Part for each item. An error
     // means that no member gets a response, and is a sentence about the whole call.
-    Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response);
+    //
+    // json-field compares the response with `history`, and then records it there. All calls that use one
+    // history must have the same Decision::rest.
+    Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response,
+                        ResponseHistory& history);
 
     // Returns how many more results than items the last split() found in json-field; too few give a negative
     // number. Returns 0 in other formats, and if the response had no array of results.
@@ -208,7 +219,8 @@ class BatchSplitter {
     Result<Parts> split_array(std::string_view held, std::size_t items);
     Result<Parts> split_ndjson(std::string_view held, std::size_t items);
     Result<Parts> split_rpc(std::string_view held, std::span<const BatchItem* const> items);
-    Result<Parts> split_field(std::string_view held, std::span<const BatchItem* const> items);
+    Result<Parts> split_field(std::string_view held, std::span<const BatchItem* const> items,
+                              CommonHashes& members);
 
     BatchShape shape_;
     FormatLimits limits_;

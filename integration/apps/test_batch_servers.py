@@ -250,6 +250,19 @@ def test_clickhouse_loses_no_row_after_a_semicolon(servers):
     assert_stored_once(server, range(CLIENTS))
 
 
+def test_clickhouse_loses_no_row_between_two_apostrophes(servers):
+    """If these rows shared one call, the rows between the apostrophes would become one field."""
+    server = servers(ClickHouse)
+    with Front(server, LINGER, "CSV") as front, concurrent.futures.ThreadPoolExecutor() as pool:
+        front.prove(lambda: front.post(b"0,a", INSERT + "CSV"))
+        sent = []
+        for body in (b"9,'open", b"0,plain", b"1,closed'"):
+            sent.append(pool.submit(front.post, body, INSERT + "CSV"))
+            concurrent.futures.wait(sent[-1:], 0.2)
+        assert [each.result().status for each in sent[1:]] == [200, 200]
+    assert set(server.stored()) >= {0, 1}
+
+
 def test_clickhouse_gets_binary_rows_unchanged(servers):
     server = servers(ClickHouse)
     with Front(server, LINGER, "RowBinary") as front:
@@ -276,6 +289,18 @@ def test_clickhouse_stores_no_row_twice_when_a_view_refuses_one(servers, request
         request.addfinalizer(lambda: server.call("/", "DROP TABLE v"))
         front.post_together([json.dumps({"id": n, "name": str(n or "bad")}) for n in range(CLIENTS)])
     assert_stored_once(server, range(CLIENTS))
+
+
+@pytest.mark.parametrize("expression", ["intDiv(1, length(name))", "throwIf(name = '')",
+                                        "CAST(nullIf(length(name), 0) AS UInt8)"])
+def test_clickhouse_fails_only_the_row_that_a_computed_column_rejects(servers, expression):
+    server = servers(ClickHouse)
+    with Front(server, LINGER) as front:
+        server.call("/", f"ALTER TABLE events ADD COLUMN computed UInt8 MATERIALIZED {expression}")
+        bad, *good = front.post_together([json.dumps({"id": n, "name": "x" * n}) for n in range(CLIENTS)])
+    assert bad.status == 500 and b"DB::Exception" in bad.body
+    assert_results(server, good)
+    assert_stored_once(server, range(1, CLIENTS))
 
 
 def test_clickhouse_stores_no_row_with_a_wrong_password(servers):

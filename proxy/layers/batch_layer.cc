@@ -168,12 +168,19 @@ void BatchLayer::on_timeout(Instant) {
 }
 
 void BatchLayer::send_from(const Ref<Group>& group) {
-    if (proofs_.any_unsplittable(worker_.loop().now())) {
+    // The parts of a group have the same credentials, so one part stands for all.
+    const bool may_get_sessions =
+        !group->waiting.empty() && group->waiting.begin()->second->may_get_session();
+    if (may_get_sessions || proofs_.any_unsplittable(worker_.loop().now())) {
         // The loop works on a copy, because a call that fails at once may cancel other parts.
         const auto waiting = group->waiting;
         for (const auto& [id, part] : waiting) {
-            if (group->waiting.contains(id) && proof_of(part->target) == BatchOutcome::kUnsplittable)
+            if (!group->waiting.contains(id)) continue;
+            if (may_get_sessions) {
+                part->skip_queue(BatchOutcome::kSession);
+            } else if (proof_of(part->target) == BatchOutcome::kUnsplittable) {
                 part->skip_queue(BatchOutcome::kUnsplittable);
+            }
         }
     }
 
@@ -269,9 +276,11 @@ void BatchLayer::Part::on_whole_body() {
     // A body may hold a single string instead of an array of items. The server's response may then have no
     // array either, unless the server numbers its results (`renumber`). So treat requests with a single
     // string as a separate target. The layer then learns separately whether their responses can be split.
+    // The rest of the body is part of the target too, because it may select a model with other responses.
     target = filters::key_hash(
-        fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
-                    context.authority, filters::without_parameters(context.target, settings.ignore_query)));
+        fmt::format("{} {} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
+                    context.authority, filters::without_parameters(context.target, settings.ignore_query),
+                    decision.rest));
     const BatchOutcome proof = layer_->proof_of(target);
     if (proof == BatchOutcome::kUnsplittable) {
         send_alone(proof);
@@ -287,12 +296,14 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
+    history = layer_->proofs_.history(target, loop().now());
     if (proof == BatchOutcome::kUnproven) {
         skip_queue(proof);
-        return;
+    } else if (may_get_session()) {
+        skip_queue(BatchOutcome::kSession);
+    } else {
+        queue(decision.rest);
     }
-
-    queue(decision.rest);
 }
 
 // Charges the item to the memory budget, or returns false if there is no room.
@@ -334,8 +345,9 @@ void BatchLayer::Part::send_alone(BatchOutcome why) {
 void BatchLayer::Part::queue(std::string_view rest) {
     // The length prefix makes the key unambiguous, so that a header value cannot be mistaken for part of
     // `rest`.
-    group_ = layer_->group_for(
-        std::to_string(rest.size()).append(":").append(rest).append(request->context.batch_group));
+    std::string key = std::to_string(rest.size()).append(":").append(rest);
+    filters::append_addresses(key, request->context);
+    group_ = layer_->group_for(std::move(key.append(request->context.batch_group)));
     if (!group_) {
         send_alone(BatchOutcome::kFull);
         return;

@@ -37,10 +37,10 @@ class PipelineOwner {
 
 class PipelineDriver : public http::PipelinedConnection {
   public:
-    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains `depth`.
+    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains `depth` and `order`.
     PipelineDriver(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
-                   http::ParserScratch& scratch, std::size_t depth)
-        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth) {}
+                   http::ParserScratch& scratch, std::size_t depth, ResponseOrder order)
+        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth, order) {}
 
     ~PipelineDriver() override = default;
 
@@ -70,6 +70,7 @@ class PipelineDriver : public http::PipelinedConnection {
     void on_peer_expiring() override { retire(); }
     std::size_t sendable(std::size_t pair_bytes) const override { return pipeline_.sendable(pair_bytes); }
     bool front_may_be_discarded() const override { return pipeline_.awaits_proof(); }
+    bool may_follow_excess_bytes() const override { return pipeline_.completed() != 0; }
     void on_request_sending(Id id) override { pipeline_.sending(PipelineRequestId{id}); }
     void on_request_sent(Id id) override { pipeline_.sent(PipelineRequestId{id}); }
     void on_request_abandoned(Id id) override { pipeline_.cancel_request(PipelineRequestId{id}); }

@@ -20,7 +20,7 @@ from harness.traffic.resilience import (Gate, Subject, Turns, endpoint_of, endpo
                                         wait_until_idle)
 from harness.wire import RawClient
 
-LINES = {"format": "lines"}
+LINES = {"format": "lines", "queries": ["db=a", "db=b"]}
 INFLUX = {"format": "influx"}
 FIELD = {"format": "json-field", "items": "/instances", "results": "/predictions"}
 REFERENCE = pathlib.Path(__file__).parents[3] / "docs/reference/batching.md"
@@ -61,7 +61,7 @@ def ask(sidecar, data):
 
 def accepts(exchange):
     """Sends a 2xx response that the sidecar can split for the request's batch format."""
-    doubles(exchange) if exchange.read_body().startswith(b"{") else exchange.reply(status=204, body=b"")
+    (doubles if exchange.read_body().startswith(b"{") else says(204, b"", FIELDS))(exchange)
 
 
 @contextlib.contextmanager
@@ -132,12 +132,14 @@ def test_a_call_keeps_the_query_with_any_path(serve, batch, more, target):
     (LINES, write_bytes(b"a", fields=[("Idempotency-Key", "1")]), "key"),
     (LINES, write_bytes(b"\n"), "body"),
     (LINES, write_bytes(b'1,"open'), "body"),
+    (LINES, write_bytes(b"1,'open"), "body"),
+    (LINES, write_bytes(b"INSERT INTO t FORMAT TSV\n1"), "body"),
     ({**LINES, "queries": ["db=a"]}, write_bytes(b"a", target="/write?db=a&skip=1"), "query"),
     ({**LINES, "max_items": 2}, write_bytes(b"a\nb\nc"), "too_large"),
     ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 2000), "too_large"),
     ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 1024), "too_large"),
     (INFLUX, write_bytes(b"m v=1 1\nm v=2", "/write?precision=s"), "timestamp"),
-    (FIELD, instances(1, model="other"), "differs"),
+    (FIELD, instances(1, model="other"), "unproven"),
     (FIELD, write_bytes(b'{"instances": "one text"}'), "unproven"),
     (FIELD, write_bytes(b"{"), "body"),
 ], ids=lambda value: value if isinstance(value, str) else "")
@@ -271,7 +273,7 @@ def test_each_endpoint_gets_a_call_and_frozen_ones_get_no_second(subject, balanc
 
 def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(subject):
     def script(exchange):
-        if exchange.request.target == b"/failing":
+        if exchange.request.target == b"/failing?db=a":
             return says(500)(exchange)
         (frozen if exchange.read_body() == b"stuck" else accepts)(exchange)
 
@@ -284,7 +286,7 @@ def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(su
         wait_until(lambda: frozen.waiting)
         # Round-robin sends the second of these requests to the endpoint of the frozen call.
         assert [ask(sidecar, write_bytes(b"a", target)).status
-                for target in ("/other", "/failing")] == [204, 500]
+                for target in ("/other?db=a", "/failing?db=a")] == [204, 500]
         assert [b"stuck", b"a"] in [[one.body for one in app.requests] for app in apps]
         assert ask(sidecar, write_bytes(b"b")).status == 204
         frozen.open()
@@ -333,7 +335,7 @@ def test_content_mode_ignores_every_trace_header_that_a_batch_ignores(subject):
 
 def test_a_chunked_body_above_max_bytes_goes_alone(serve):
     with endpoints(says(204, b"")) as (app,):
-        head = b"POST /write HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
+        head = b"POST /write?db=a HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
         body = (b"400\r\n" + b"row\n" * 256 + b"\r\n") * 300 + b"0\r\n\r\n"
         assert ask(serve(app, {**LINES, "max_bytes": "1KiB"}), head + body).status == 204
         assert app.requests[0].body == b"row\n" * 256 * 300
@@ -343,11 +345,11 @@ def test_a_chunked_body_above_max_bytes_goes_alone(serve):
 def test_single_item_call_returns_the_response_unchanged(serve, status):
     body, fields = bytes(range(256)) * (36 << 10), [*FIELDS, (b"Content-Encoding", b"gzip")]
     with endpoints(says(status, body, fields)) as (app,):
-        sidecar = serve(app, LINES)
-        response = ask(sidecar, write_bytes(b"SELECT 1", f"/alone{status}", [("Accept-Encoding", "gzip")]))
+        sidecar = serve(app, {"format": "lines"})
+        response = ask(sidecar, write_bytes(b"row 1", f"/alone{status}", [("Accept-Encoding", "gzip")]))
         assert (response.status, response.body == body) == (status, True)
         assert all(response.one(name.decode().lower()) == value for name, value in fields)
-        assert (app.requests[0].body, app.requests[0].one("accept-encoding")) == (b"SELECT 1", b"gzip")
+        assert (app.requests[0].body, app.requests[0].one("accept-encoding")) == (b"row 1", b"gzip")
         assert flags_of(sidecar, f"/alone{status}") == {"BT"}
 
 
@@ -398,6 +400,20 @@ def test_each_client_gets_its_own_results_in_the_servers_shape(serve):
         for own, used in (([2], 0), ([4, float("inf")], 1), ([2 * 10 ** 30], 3))]
     assert {one.one("outrider-usage") for one in responses} == {b"estimate"}
     assert [(one.one("x-model"), one.one("etag")) for one in responses] == [(b"7", None)] * 3
+
+
+def test_the_empty_pointer_splits_a_response_that_is_a_plain_array(serve):
+    def stores(exchange):
+        exchange.reply(201, json.dumps(json.loads(exchange.read_body())["instances"]).encode())
+
+    with endpoints(Turns(stores, gate := Gate(stores))) as (app,):
+        sidecar = serve(app, {**FIELD, "results": ""})
+        ask(sidecar, instances(0))
+        with behind(sidecar, app, [instances(1), instances(2, 3)], instances(0)) as (_, clients):
+            gate.open()
+            responses = [client.response() for client in clients]
+        assert [(one.status, one.body) for one in responses] == [(201, b"[1]"), (201, b"[2,3]")]
+        assert len(app.requests) == 3
 
 
 @pytest.mark.parametrize("codings, passed_on", [("gzip, deflate", b"gzip, deflate"), ("gzip, br", None)])
@@ -537,9 +553,9 @@ def test_a_response_that_cannot_be_split_pauses_batching_only_for_its_target(cha
         assert scrape(sidecar).sum("outrider_batch_requests_total", outcome="unsplittable") == is_same_target
 
 
-@pytest.mark.parametrize("name", ["lines", "influx"])
-def test_atomic_is_advised_with_its_condition(serve, subject, name):
-    responses, _ = share(serve, {"format": name}, says(400),
+@pytest.mark.parametrize("batch", [LINES, INFLUX], ids=["lines", "influx"])
+def test_atomic_is_advised_with_its_condition(serve, subject, batch):
+    responses, _ = share(serve, batch, says(400),
                          [write_bytes(b"m v=1 1"), write_bytes(b"m v=2 2")])
     for one in responses:
         assert one.status == 502

@@ -114,8 +114,10 @@ def send_crowd(shop, method):
     shop.send(Order("ann", "oil", method))
 
 
-# With one call at a time, the other orders queue up behind the slow call.
-@feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1}})
+# With one call at a time, the other orders queue up behind the slow call. The proxy's Forwarded header has
+# the port of each connection, which would keep even one user's orders apart.
+@feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1},
+                "headers": {"request": {"remove": ["Forwarded"]}}})
 def batching(shop, prove):
     # The service refuses the shared call late, so its good items must be sent again.
     with shop.delaying(BAD_ITEM), shop.delaying("slow"):
@@ -125,7 +127,7 @@ def batching(shop, prove):
     prove(lambda: shop.metric("batch_requests_total", outcome="shared") >= 5)
 
 
-@feature(cluster={"pipelining": {"connections": 1, "stall_timeout": "1h"}})
+@feature(cluster={"pipelining": {"trust_order": True, "connections": 1, "stall_timeout": "1h"}})
 def pipelining(shop, prove):
     # A connection carries one request alone before it is shared.
     shop.send(Order("ann", "menu", "GET"))

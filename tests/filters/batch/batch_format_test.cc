@@ -38,7 +38,8 @@ struct Call {
     std::string body() const { return batch_body(shape.format, pointers); }
     Result<BatchSplitter::Parts> split(std::string_view response, bool envelope = false) {
         shape.envelope = envelope;
-        return splitter.emplace(shape).split(pointers, response);
+        if (!remembers) history = {};
+        return splitter.emplace(shape).split(pointers, response, history);
     }
     // Returns "status body" for each part of a call that got a 200, or "error: …".
     std::vector<std::string> parts(std::string_view response, bool envelope = false) {
@@ -56,6 +57,10 @@ struct Call {
     std::vector<BatchItem> items;
     std::vector<const BatchItem*> pointers;
     std::optional<BatchSplitter> splitter;
+
+    // If false, each response is the first of its target.
+    bool remembers = false;
+    ResponseHistory history;
 };
 
 // --- admission --------------------------------------------------------------------------------------------
@@ -126,40 +131,41 @@ TEST(BatchAdmission, ItemSizeIsBounded) {
     EXPECT_EQ(admission.decide('"' + std::string(99, 'x') + '"').fit, BatchFit::kRefused);
 }
 
-TEST(BatchAdmission, JsonRpcItemIsARequest) {
+TEST(BatchAdmission, JsonRpcItemIsARequestAndAnyOtherBodyGoesAlone) {
     const struct {
         const char* body;
         BatchFit fit;
-        const char* reason;
     } rows[] = {
-        {R"({"jsonrpc":"2.0","method":"m","id":1})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","params":[1],"id":"a"})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":null})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":1.5})", BatchFit::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m"})", BatchFit::kMember, ""},
-        {R"([{"jsonrpc":"2.0","method":"m","id":1}])", BatchFit::kBypass, ""},
-        {"[]", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":9,"ID":1})", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","\u0049d":1})", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","Method":"n","id":1})", BatchFit::kBypass, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":1e400})", BatchFit::kMember, ""},
-        {"7", BatchFit::kRefused, "an object"},
-        {R"({"method":"m","id":1})", BatchFit::kRefused, "\"2.0\""},
-        {R"({"jsonrpc":"1.0","method":"m","id":1})", BatchFit::kRefused, "\"2.0\""},
-        {R"({"jsonrpc":"2.0","id":1})", BatchFit::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":7,"id":1})", BatchFit::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":"m","method":"n","id":1})", BatchFit::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":"m","id":{}})", BatchFit::kRefused, "the id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":true})", BatchFit::kRefused, "the id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", BatchFit::kRefused, "one id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", BatchFit::kRefused, "one id"},
+        {R"({"jsonrpc":"2.0","method":"m","id":1})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m","params":[1],"id":"a"})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m","id":null})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m","id":1.5})", BatchFit::kMember},
+        {R"({"jsonrpc":"2.0","method":"m"})", BatchFit::kMember},
+        {R"([{"jsonrpc":"2.0","method":"m","id":1}])", BatchFit::kBypass},
+        {"[]", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":9,"ID":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","\u0049d":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","Method":"n","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":1e400})", BatchFit::kMember},
+        {"{", BatchFit::kBypass},
+        {"", BatchFit::kBypass},
+        {"7", BatchFit::kBypass},
+        {R"({"method":"m","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"1.0","method":"m","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":7,"id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","method":"n","id":1})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":{}})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":true})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", BatchFit::kBypass},
+        {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", BatchFit::kBypass},
     };
     BatchAdmission admission({kRpc});
     for (const auto& row : rows) {
         SCOPED_TRACE(row.body);
         const auto decision = admission.decide(row.body);
         EXPECT_EQ(decision.fit, row.fit);
-        EXPECT_THAT(decision.reason, HasSubstr(row.reason));
+        EXPECT_EQ(decision.reason, "");
     }
 }
 
@@ -228,19 +234,47 @@ TEST(BatchSplitter, MismatchedArrayFailsTheCall) {
     EXPECT_THAT(call.parts("<html>"), ElementsAre(HasSubstr("whole: ")));
     EXPECT_THAT(call.parts("[1,\"\xff\"]"), ElementsAre(HasSubstr("UTF-8")));
     BatchSplitter small({kArray}, {.response_bytes_max = {8}});
-    EXPECT_TRUE(small.split(call.pointers, "[100,20]").ok());
-    EXPECT_THAT(small.split(call.pointers, "[100,200]").error().message, HasSubstr("too large"));
+    EXPECT_TRUE(small.split(call.pointers, "[100,20]", call.history).ok());
+    EXPECT_THAT(small.split(call.pointers, "[100,200]", call.history).error().message,
+                HasSubstr("too large"));
 }
 
-TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOneWithItsId) {
+TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOne) {
     const char* const request = R"({"jsonrpc":"2.0","method":"m","id":7})";
     const char* const refusal = R"({"id":null,"error":{"code":-32600}})";
     const auto fails = ElementsAre(HasSubstr("not an array"));
     EXPECT_THAT(Call(kRpc, {request}).parts(R"({"id":1,"result":2})"),
                 ElementsAre(R"(200 {"id":7,"result":2})"));
     EXPECT_THAT(Call(kRpc, {request, request}).parts(R"({"id":1,"result":2})"), fails);
-    EXPECT_THAT(Call(kRpc, {request}).parts(refusal), fails);
-    EXPECT_THAT(Call(kRpc, {R"({"jsonrpc":"2.0","method":"note"})"}).parts(refusal), fails);
+    EXPECT_THAT(Call(kRpc, {request}).parts(R"({"id":2,"error":{}})"), fails);
+    EXPECT_THAT(Call(kRpc, {request, request}).parts(refusal), fails);
+    const auto gets_refusal = ElementsAre("200 " + std::string(refusal));
+    EXPECT_THAT(Call(kRpc, {request}).parts(refusal), gets_refusal);
+    EXPECT_THAT(Call(kRpc, {R"({"jsonrpc":"2.0","method":"note"})"}).parts(refusal), gets_refusal);
+}
+
+TEST(BatchSplitter, AnRpcErrorWithoutAnIdGoesToTheOnlyMemberThatItFits) {
+    const std::string request = R"({"jsonrpc":"2.0","method":"m","id":7})";
+    const std::string note = R"({"jsonrpc":"2.0","method":"note"})";
+    const std::string first = R"({"id":1,"result":1})";
+    const std::string answered = R"(200 {"id":7,"result":1})";
+    const auto missing = HasSubstr("no entry with its id");
+    for (const std::string error : {R"({"id":null,"error":{"code":-32600}})", R"({"error":"no"})"}) {
+        const std::string both = "[" + error + "," + first + "]";
+        EXPECT_THAT(Call(kRpc, {request}).parts("[" + error + "]"), ElementsAre("200 " + error));
+        EXPECT_THAT(Call(kRpc, {request, request}).parts(both), ElementsAre(answered, "200 " + error));
+        EXPECT_THAT(Call(kRpc, {request, note}).parts(both), ElementsAre(answered, "200 " + error));
+        EXPECT_THAT(Call(kRpc, {request}).parts(both), ElementsAre(answered));
+        EXPECT_THAT(Call(kRpc, {request, request, request}).parts(both),
+                    ElementsAre(answered, missing, missing));
+        EXPECT_THAT(Call(kRpc, {request, request, note}).parts(both), ElementsAre(answered, missing, "204 "));
+        for (const std::string& extra : {error, first, std::string(R"({"id":9,"result":1})")}) {
+            EXPECT_THAT(Call(kRpc, {request, request}).parts("[" + extra + "," + both.substr(1)),
+                        ElementsAre(testing::_, missing));
+        }
+    }
+    EXPECT_THAT(Call(kRpc, {request}).parts(R"([{"id":null,"error":null,"result":1}])"),
+                ElementsAre(missing));
 }
 
 TEST(BatchSplitter, LinesMapToRequestsByIndexAndABadLineFailsAlone) {
@@ -412,6 +446,16 @@ TEST(BatchJsonField, PointersReachIntoNestedObjects) {
               admission.decide(R"({"frame":{"data":[[1]],"columns":["y"]}})").rest);
 }
 
+TEST(BatchJsonField, TheEmptyPointerNamesAResponseThatIsAnArray) {
+    Call call({.format = BatchFormat::kJsonField, .items = "/in"}, {R"({"in":[1]})", R"({"in":[2,3]})"});
+    EXPECT_THAT(call.parts(" [ 1, {\"a\": [2]}, 3 ]\n"), ElementsAre("200 [1]", R"(200 [{"a": [2]},3])"));
+    for (const char* response : {"", "[1,2]", "[1,2,3,4]", R"({"":[1,2,3]})"})
+        EXPECT_THAT(call.parts(response), ElementsAre(HasSubstr("whole: "))) << response;
+    call.shape.renumber = "i";
+    EXPECT_THAT(call.parts(R"([{"i":2,"v":3},{"i":1,"v":2},{"i":0,"v":1}])"),
+                ElementsAre(R"(200 [{"i":0,"v":1}])", R"(200 [{"i":0,"v":2},{"i":1,"v":3}])"));
+}
+
 TEST(BatchJsonField, MismatchedResponseFailsTheCall) {
     Call call(field_shape(), {R"({"in":[1]})", R"({"in":[2,3]})"});
     for (const char* response :
@@ -419,6 +463,68 @@ TEST(BatchJsonField, MismatchedResponseFailsTheCall) {
           R"({"out":[1,2,3],"out":[4,5,6]})", R"({"out":[1,2,3NaN]})", R"({"out":[1,2,3])"}) {
         EXPECT_THAT(call.parts(response), ElementsAre(HasSubstr("whole: "))) << response;
     }
+}
+
+// Returns whether the last response can be split. Each string lists the members beside a response's results.
+bool splits_after(const std::vector<std::string>& responses) {
+    Call call(field_shape(), {R"({"in":[1]})", R"({"in":[{"name":"item"}]})"});
+    call.remembers = true;
+    bool split = false;
+    for (const std::string& members : responses)
+        split = call.split(R"({"out":[1,2])" + std::string(members.empty() ? "" : ",") + members + "}").ok();
+    return split;
+}
+
+TEST(BatchJsonField, AMemberThatMayQuoteAnItemMakesTheResponseUnsplittable) {
+    const std::vector<std::string> rows[] = {
+        {"", R"("errors":["a"])"},
+        {"", R"("failed":1)"},
+        {R"("errors":[])", R"("errors":["a"])"},
+        {R"("errors":["a"])", R"("errors":["b"])"},
+        {R"("errors":{})", R"("errors":{"a":true})"},
+        {R"("error":null)", R"("error":"a")"},
+        {R"("error":"")", R"("error":"a")"},
+        {R"("note":"ok")", R"("note":"bad a")"},
+        {R"("m":{"note":"bad a"})", R"("m":{"note":"bad b"})"},
+        {R"("note":"a\nb")", R"("note":"a\nc")"},
+        {R"("last":"other")", R"("last":"item")"},
+        {R"("m":{"id":1})", R"("n":{"id":1})"},
+        {R"("usage":{"n":1})", R"("usage":{"n":1,"cut":"a"})"},
+        {R"("bad":"a")", "", R"("bad":"b")"},
+        {"", R"("errors":["a"])", R"("errors":["a"])"},
+    };
+    for (const auto& responses : rows)
+        EXPECT_FALSE(splits_after(responses)) << testing::PrintToString(responses);
+}
+
+TEST(BatchJsonField, IdsTimingsAndConstantsDoNotMakeAResponseUnsplittable) {
+    const std::vector<std::string> rows[] = {
+        {R"("id":"a-1","ms":1.5,"hit":true)", R"("hit":false,"ms":2,"id":"b-2")"},
+        {R"("labels":["a"],"by":"our model")", R"("labels":["a"],"by":"our model")"},
+        {R"("kind":"item")", R"("kind":"item")"},
+        {R"("warnings":["a"])", ""},
+        {"", R"("warnings":[],"error":null,"note":"","more":{})"},
+        {R"("usage":{"n":1})", R"("usage":{"n":2,"cached":{"n":1},"each":[1,1]})"},
+        {"", R"("errors":["a"])", ""},
+    };
+    for (const auto& responses : rows)
+        EXPECT_TRUE(splits_after(responses)) << testing::PrintToString(responses);
+}
+
+TEST(BatchJsonField, TheArraysAroundTheResultsAreComparedToo) {
+    Call call({.format = BatchFormat::kJsonField, .items = "/in", .results = "/a/0/out"}, {R"({"in":[1]})"});
+    call.remembers = true;
+    EXPECT_TRUE(call.split(R"({"a":[{"out":[1],"id":1}]})").ok());
+    EXPECT_TRUE(call.split(R"({"a":[{"out":[2],"id":2}]})").ok());
+    EXPECT_FALSE(call.split(R"({"a":[{"out":[2]},{"id":2}]})").ok());
+}
+
+TEST(BatchJsonField, AResponseWithMoreMembersThanCanBeRememberedIsUnsplittable) {
+    std::string members = R"("0":1)";
+    for (std::size_t i = 1; i < 128; ++i)
+        members += ",\"" + std::to_string(i) + "\":1";
+    EXPECT_TRUE(splits_after({members, members}));
+    EXPECT_FALSE(splits_after({members + R"(,"last":1)"}));
 }
 
 TEST(BatchJsonField, RenumberMatchesResultsInAnyOrder) {
