@@ -78,6 +78,9 @@ void describe(FieldVisitor& v, LogSettings& s) {
         {.restart = true,
          .doc =
              "The format of the access log. Both formats have the same fields, but JSON lines are longer."});
+    v.field("queries", s.queries,
+            {.doc = "Whether the access log includes each request's query string. Queries often contain "
+                    "passwords and tokens, as in OAuth redirects and signed URLs."});
 }
 
 void describe(FieldVisitor& v, DrainSettings& s) {

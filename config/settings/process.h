@@ -49,6 +49,7 @@ struct LogSettings {
     std::string level = "info";
     std::string access = "stdout";
     AccessFormat access_format = AccessFormat::kText;
+    bool queries = false;
     friend bool operator==(const LogSettings&, const LogSettings&) = default;
 };
 

@@ -315,7 +315,7 @@ def storm(seconds, seed, clients=8, workers=2):
         ports = [upstream.port for upstream in upstreams] + [free_port()]
         calm = toml_table("[[route]]",
                           {"name": "calm", "listener": "inbound", "respond": {"body": "x"}}) + stores
-        sidecar = Sidecar("", workers=workers, listeners="", drain={"timeout": "1s"})
+        sidecar = Sidecar("", workers=workers, listeners="", drain={"timeout": "1s"}, log={"queries": True})
         sidecar.listeners = lambda own: listener(own.port)
         sidecar.body = calm
         sidecar.start()

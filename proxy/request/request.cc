@@ -219,6 +219,8 @@ void Request::log_line(bool observed_duplicate) const {
     if (route != nullptr) entry.route = route->settings->name;
     entry.method = head().method_text();
     entry.path = head().target();
+    // Clients put passwords and tokens in the query.
+    if (!configuration->shared->settings.log.queries) entry.path = entry.path.substr(0, entry.path.find('?'));
     entry.protocol = protocol_of_head(head());
     entry.status = client->head_status;
     if (grpc_result) entry.grpc_status = static_cast<int>(grpc_result->code);

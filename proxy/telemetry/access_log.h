@@ -27,7 +27,7 @@ struct AccessEntry {
     std::string_view listener;
     std::string_view route;
     std::string_view method;
-    std::string_view path;  // the target with its query
+    std::string_view path;  // the request target
     std::string_view protocol = "HTTP/1.1";
 
     // The status is 0 if the client left before the response.

@@ -32,6 +32,7 @@ Settings unusual_settings() {
     s.runtime = {3, 77};
     s.admin = {{"::1", 1}, HostPort{"0.0.0.0", 2}};
     s.log = {"off", "/var/log/a \"b\".log", AccessFormat::kJson};
+    s.log.queries = true;
     s.drain = {1500ms, 0s};
     s.trace = TraceSettings{{"::1", 4318}, 0.5};
     ListenerSettings listener{.name = "in", .listen = {"localhost", 0}};
@@ -213,6 +214,7 @@ TEST(ConfigWrite, OnlyRestartSettingsRequireARestart) {
     const Settings running = unusual_settings();
     Settings next = running;
     next.log.level = "debug";
+    next.log.queries = !next.log.queries;
     next.runtime.max_connections = 5;
     next.routes.clear();
     EXPECT_THAT(changes_needing_restart(running, next), ElementsAre());

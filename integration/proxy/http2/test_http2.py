@@ -68,7 +68,7 @@ def test_http2_request_is_translated_to_http1(sidecar, upstream, client):
             for name in ("host", "cookie", "x-one", "x-forwarded-proto", "te", "x_forwarded_for")] == [
                 b"test", b"a=1; b=2", b"1", b"http", None, None]
     assert request.framing == "none" and request.one("via").startswith(b"2 ")
-    assert line_of(sidecar, "/first?q=1")["protocol"] == "HTTP/2"
+    assert line_of(sidecar, "/first")["protocol"] == "HTTP/2"
     assert client.settings == {f.MAX_CONCURRENT_STREAMS: 1000, f.MAX_HEADER_LIST_SIZE: 32768,
                                f.NO_RFC7540_PRIORITIES: 1}
     assert client.streams[0].window == 1 << 20

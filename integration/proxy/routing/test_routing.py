@@ -108,7 +108,8 @@ def test_the_upstream_gets_the_path_that_was_routed(serve, upstream):
     for target, sent in {"/a/./b//c/../%64?x=/../%64//": "/a/b/d?x=/../%64//", "/..": "/",
                          "/a%3ab%20": "/a:b%20"}.items():
         assert which(sidecar, target) == sent, target
-        assert wait_until(lambda: [line for line in sidecar.access_lines() if line["path"] == target]), \
+        path = target.partition("?")[0]
+        assert wait_until(lambda: [line for line in sidecar.access_lines() if line["path"] == path]), \
                "the log has what came"
 
 
