@@ -108,6 +108,7 @@ inline constexpr AlertRow kRows[] = {
     {"control_plane_node_down",           kNone,       {},        kUnreported, kIfFailing},
     {"control_plane_ids_differ",          kNone,       {},        kUnreported, kIfFailing},
     {"config_version_not_served",         kNone,       kFailures, kEndsIt,     kIfFailing},
+    {"config_version_unsafe",             kNone,       {},        kIgnored,    kFinding},
     {"config_version_untrusted",          kNone,       {},        kEndsIt,     kIfFailing},
     {"config_version_unconfirmed",        kNone,       {},        kEndsIt,     kIfFailing},
     {"state_directory_unwritable",        kNone,       {},        kEndsIt,     kIfFailing},

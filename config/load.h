@@ -25,6 +25,9 @@ namespace outrider::config {
 struct LoadResult {
     std::optional<Settings> settings;
     std::vector<Diagnostic> diagnostics;  // in file order
+
+    // Holds the errors that do not prevent the use of a committed config version (Diagnostics::hazard).
+    std::vector<Diagnostic> hazards{};
 };
 
 // Parses and validates `text`. `file_name` only labels the diagnostics, and `host_name` is the default of

@@ -244,6 +244,8 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     // could leak information about that variable, even without quoting its value.
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
 
+    LoadResult result;
+    if (proposal == nullptr) diagnostics.tolerate_hazards(result.hazards);
     ReadContext context{diagnostics, env, all_keys};
     TableReader root(context, own_document, "");
     TableReader routing(context, version_document, "");
@@ -254,12 +256,11 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     const bool valid = !diagnostics.has_errors();
     if (valid) check_guards(*alone.settings, settings, diagnostics);
 
-    LoadResult result;
     const bool guards_kept = !diagnostics.has_errors();
     result.diagnostics = diagnostics.take();
     const Variables own_variables(own_document, env);
     const Variables version_variables(version_document, env);
-    for (Diagnostic& found : result.diagnostics) {
+    const auto attribute = [&](Diagnostic& found) {
         const std::string section = found.key.substr(0, found.key.find_first_of(".["));
         if (!is_routing(section) && member_named(own_document, section) != nullptr) {
             found.file = own.name;
@@ -270,7 +271,9 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
         }
         // The version may be written for a newer release of outrider.
         if (found.unknown_key) found.reason += "; this is outrider " OUTRIDER_VERSION;
-    }
+    };
+    std::ranges::for_each(result.diagnostics, attribute);
+    std::ranges::for_each(result.hazards, attribute);
 
     // Run the safety checks only now, so that their messages do not pass through conceal() above. These
     // messages quote no values, so they need no concealing. conceal() would garble a message in which a word

@@ -40,7 +40,8 @@ struct Proposal {
 
 // Returns the combined settings, or the errors. Each diagnostic names the file or the version, whichever it
 // is about. If `own` has errors, only its diagnostics are returned. `proposal` is null for a committed
-// version, which skips the safety checks. The other arguments are those of parse().
+// version, which skips the safety checks. Nobody can edit such a version, so it also loads in spite of its
+// hazards. The other arguments are those of parse().
 LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Proposal* proposal,
                         const EnvLookup& env, const std::string& host_name,
                         std::optional<Bytes> memory_limit = {});

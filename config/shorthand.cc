@@ -28,6 +28,7 @@ std::string absolute_path(std::string_view path, const std::string& directory) {
 struct OptionAddress {
     HostPort address;
     bool https = false;
+    bool is_url = false;
 };
 
 Result<OptionAddress> parse_http_url(std::string_view scheme, std::string_view rest) {
@@ -41,7 +42,7 @@ Result<OptionAddress> parse_http_url(std::string_view scheme, std::string_view r
     }
     const Result<HostPort> address = parse_host_port_or(rest, https ? 443 : 80);
     if (!address) return address.error();
-    return OptionAddress{*address, https};
+    return OptionAddress{.address = *address, .https = https, .is_url = true};
 }
 
 // Expands the short forms of an address. "3000" becomes "<port_host>:3000", ":3000" becomes
@@ -202,6 +203,11 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
                           ? "; choose another address with --listen"
                           : "; choose another port with --to, which is passed to your service as PORT")};
     }
+    const bool has_https_port = to->address.port == 443;
+    if (has_https_port && !to->is_url) {
+        return Error{"--to: port 443 usually expects TLS; write https://" + to_string(to->address) +
+                     ", or http://" + to_string(to->address) + " to send requests in plain text"};
+    }
     const bool is_remote = !is_unix_socket(to->address.host) && !is_loopback(to->address.host);
     if (is_remote && !options.command.empty())
         return Error{"--to: the command runs on this machine, so specify only its port or its Unix socket"};
@@ -225,6 +231,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
     if (to->https) text += "tls       = \"public\"\n";
+    if (!to->https && has_https_port) text += "tls       = \"off\"\n";
     // Readiness can probe a local port directly, but a remote one needs a health check.
     if (is_remote) text += "health    = { kind = \"tcp\", timeout = \"2s\" }\n";
     if (!options.hold.empty()) {

@@ -3,6 +3,7 @@
 
 #include "base/bytes.h"
 #include "base/cgi_name.h"
+#include "base/contains.h"
 #include "config/rules/tls_modes.h"
 #include "config/rules/validate.h"
 #include "config/text/syntax.h"
@@ -12,6 +13,15 @@ namespace {
 
 std::string key_of(std::string_view table, std::size_t index, std::string_view key) {
     return indexed(table, index) + "." + std::string(key);
+}
+
+// Returns whether the cluster names the port of HTTPS, by its number or by its usual name in Kubernetes.
+bool names_https_port(const ClusterSettings& cluster) {
+    constexpr std::uint16_t kHttpsPort = 443;
+    if (!cluster.discover) return contains(cluster.endpoints, kHttpsPort, &HostPort::port);
+    if (cluster.discover->kind != DiscoverKind::kKubernetes) return cluster.discover->port == kHttpsPort;
+    const Result<ServicePort> port = parse_service_port(cluster.discover->name);
+    return port && (port->port_number == kHttpsPort || port->port_name == "https");
 }
 
 // Returns whether each endpoint has a host against which its certificate can be verified.
@@ -72,6 +82,11 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
 
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
+        if (names_https_port(cluster) && !diagnostics.located(key_of("cluster", i, "tls"))) {
+            diagnostics.hazard(key_of("cluster", i, cluster.discover ? "discover" : "endpoints"),
+                               "names the HTTPS port, but requests and their credentials would be sent in "
+                               "plain text; set tls = \"public\", or tls = \"off\" if that is intended");
+        }
         if (cluster.tls == tls::Mode::kOff) continue;
         if (cluster.ca.empty()) {
             check_files(key_of("cluster", i, "tls"), cluster.tls);

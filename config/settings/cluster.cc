@@ -221,7 +221,8 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                 "clusters of identical endpoints. Keep 0 if using a bad endpoint is worse than using none."});
     v.field("tls", s.tls, kTlsModes,
             {.values = "`off`, `mutual`, `public`",
-             .doc = "Whether to connect with [TLS](../guides/tls.md). `mutual` (mTLS) trusts `ca` and "
+             .doc = "Whether to connect with [TLS](../guides/tls.md). Required for port 443. `mutual` (mTLS) "
+                    "trusts `ca` and "
                     "presents this sidecar's certificate. `public` trusts the system's root certificates. "
                     "With `public`, if the client's `Host` is `localhost` or an IP address, Outrider "
                     "replaces it with the endpoint's name."});

@@ -83,6 +83,16 @@ void Diagnostics::lost_safety_check(std::string_view key, std::string_view reaso
     if (!overflowed_) list_.back().safety_check = safety_check;
 }
 
+void Diagnostics::hazard(std::string_view key, std::string_view reason) {
+    if (tolerated_ == nullptr) {
+        error(key, reason);
+    } else if (tolerated_->size() < kDiagnosticsMax) {
+        Diagnostics alone(file_);
+        alone.error(position_of(key), key, reason);
+        tolerated_->push_back(alone.take().front());
+    }
+}
+
 void Diagnostics::add(Diagnostic::Severity severity, Position at, std::string_view key,
                       std::string_view reason) {
     if (severity == Diagnostic::Severity::kError) ++errors_;

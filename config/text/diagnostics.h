@@ -66,6 +66,13 @@ class Diagnostics {
     // Adds an error at position_of(key), which the operator can override with `--allow CHECK`.
     void lost_safety_check(std::string_view key, std::string_view reason, std::string_view safety_check);
 
+    // Adds an error at position_of(key) about a *hazard*: a setting that can be served, but that exposes what
+    // it should protect. Earlier releases accepted such settings, so a committed config version may have one.
+    void hazard(std::string_view key, std::string_view reason);
+
+    // Makes hazard() append to `out` instead, up to kDiagnosticsMax. Those hazards do not count as errors.
+    void tolerate_hazards(std::vector<Diagnostic>& out) { tolerated_ = &out; }
+
     bool has_errors() const { return errors_ > 0; }
 
     // Returns whether further diagnostics would be dropped. A dropped error still counts in has_errors().
@@ -93,6 +100,7 @@ class Diagnostics {
     std::string file_;
     std::vector<Diagnostic> list_;
     std::map<std::string, Position, std::less<>> positions_;
+    std::vector<Diagnostic>* tolerated_ = nullptr;
     std::size_t errors_ = 0;
     bool overflowed_ = false;
 };

@@ -289,6 +289,19 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
 }
 
+void check_hazards(std::vector<Alert>& out, const std::vector<config::Diagnostic>& hazards) {
+    for (std::size_t i = 0; i < hazards.size() && i < kDetailsMax; ++i) {
+        out.push_back(
+            {.id = {"config_version_unsafe", hazards[i].key},
+             .what = "The config version in use has an error in " + hazards[i].key +
+                     ", which an earlier release accepted",
+             .action = "Fix the error, and roll out a new config version with `outrider ctl rollout apply`.",
+             .details = {config::to_string(hazards[i])}});
+    }
+    if (hazards.size() > kDetailsMax)
+        out.back().details.push_back("The log lists all " + std::to_string(hazards.size()) + " errors.");
+}
+
 void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallTime now) {
     const auto context = files.identity()->context();
     if (!context || !files.valid() || !files.problem().empty()) return;
@@ -446,6 +459,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     }
     if (server.control() != nullptr) check_cluster_ids(out, *server.control());
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
+    check_hazards(out, server.hazards());
     if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
     if (server.snapshot().settings.tls) check_expiry(out, server.certificates(), now);
     check_file(out, server);

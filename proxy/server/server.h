@@ -172,6 +172,9 @@ class Server {
     // Returns nullopt unless the last reload was refused.
     const std::optional<Rejection>& rejection() const { return rejection_; }
 
+    // Returns the errors of the config version in use, which an earlier release has accepted.
+    const std::vector<config::Diagnostic>& hazards() const { return hazards_; }
+
     // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
 
@@ -293,6 +296,7 @@ class Server {
     const std::uint64_t seed_ = uv::random_seed();
     std::uint64_t rejected_ = 0;
     std::optional<Rejection> rejection_;
+    std::vector<config::Diagnostic> hazards_;
     bool sigterm_seen_ = false;
     mutable proxy::Readiness readiness_;
     std::optional<ApplicationWatch> application_;

@@ -243,6 +243,9 @@ ReloadResult Server::use(config::LoadResult& loaded) {
 
     for (const std::string& m : result.messages)
         log_warning("reload: {}", m);
+    hazards_ = std::move(loaded.hazards);
+    for (const config::Diagnostic& hazard : hazards_)
+        log_warning("serving a config version in spite of an error: {}", config::to_string(hazard));
     activate(make_snapshot(loaded));
     listeners_.apply(snapshot_->settings.listeners, std::move(*opened));
     begin_accepting();

@@ -177,6 +177,7 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
         // This sidecar has no config version that it can serve, so it responds with 503 to every request. The
         // new snapshot reuses the current settings, so this step cannot fail.
         config::LoadResult same{snapshot_->settings, {}};
+        hazards_.clear();
         activate(make_snapshot(same));
     } else if (was_suspended || version.text || rollouts_->participant().serving().text) {
         config::LoadResult loaded = load_version(local_config_, version);

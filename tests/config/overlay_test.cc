@@ -43,6 +43,17 @@ TEST(Layers, AVersionReplacesRoutesAndClustersAndNothingElse) {
     EXPECT_THAT(to_string(joined.diagnostics[0]), testing::StartsWith("own:1:"));
 }
 
+TEST(Layers, ACommittedVersionLoadsWithItsHazardsButAProposalDoesNot) {
+    const std::string version = route() + "[[cluster]]\nname = 'app'\nendpoints = ['app:443']\n";
+    const LoadResult committed = parse_layers(parse_file(kTop + route() + kApp, "own", kEnvironment, "host"),
+                                              {"new", version}, nullptr, kEnvironment, "host");
+    EXPECT_TRUE(committed.settings);
+    EXPECT_TRUE(committed.diagnostics.empty());
+    ASSERT_EQ(committed.hazards.size(), 1U);
+    EXPECT_THAT(to_string(committed.hazards[0]), testing::StartsWith("new:7:13: cluster[1].endpoints: "));
+    EXPECT_EQ(errors(route(), version, Proposal{}), to_string(committed.hazards[0]) + "\n");
+}
+
 TEST(Layers, UnknownSettingReportsItsLocationAndTheProgramVersion) {
     EXPECT_THAT(errors(route(), route("zzzzzz = 1") + kApp),
                 testing::AllOf(testing::StartsWith("new:4:1: route[1].zzzzzz: unknown key; "),

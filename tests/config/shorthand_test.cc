@@ -134,6 +134,16 @@ TEST(ConfigShorthand, TakesTheServicesAddressAsUsersTypeIt) {
     EXPECT_EQ(secured.tls, tls::Mode::kPublic);
 }
 
+TEST(ConfigShorthand, Port443NeedsAScheme) {
+    const EnvLookup no_variables = [](const std::string&) { return std::nullopt; };
+    for (const char* to : {"api.example:443", "443", ":443"}) {
+        const Result<std::string> file = file_for({to}, "/srv", no_variables);
+        ASSERT_FALSE(file) << to;
+        EXPECT_THAT(file.error().message, testing::HasSubstr("write https://"));
+    }
+    EXPECT_EQ(settings_for({"http://api.example:443"}).clusters.at(0).tls, tls::Mode::kOff);
+}
+
 TEST(ConfigShorthand, ListensOnLoopbackUnlessToldOtherwise) {
     const std::pair<const char*, const char*> cases[] = {
         {"", "127.0.0.1:8080"}, {"81", "127.0.0.1:81"},   {":81", "0.0.0.0:81"},

@@ -26,6 +26,18 @@ TEST(ConfigTls, ClusterNamesTheExpectedServerIdentity) {
                               {"discover = 'kubernetes:b:https'\ntls = 'public'", "needs server_name"}});
 }
 
+TEST(ConfigTls, ClusterOnTheHttpsPortMustChooseAMode) {
+    for (const std::string source :
+         {"endpoints = ['a:443']", "endpoints = ['a:80', '[::1]:443']", "discover = 'dns:a:443'",
+          "discover = 'kubernetes:a.b:443'", "discover = 'kubernetes:a:https'"}) {
+        EXPECT_FALSE(parse_text(file_with_cluster(source)).settings) << source;
+        check(file_with_cluster, {{source, "would be sent in plain text"},
+                                  {source + "\ntls = 'off'", ""},
+                                  {source + "\ntls = 'public'\nserver_name = 'a'", ""}});
+    }
+    check(file_with_cluster, {{"endpoints = ['a:4430']", ""}, {"discover = 'kubernetes:a:http'", ""}});
+}
+
 TEST(ConfigTls, CallersComeFromCertificatesAlone) {
     const std::string to = "cluster = 'app'\n";
     check(file_with_route, {{to + "callers = ['a']", "every request gets 403"},
