@@ -4,16 +4,10 @@
 #include <map>
 #include <set>
 #include <string>
-#include <unordered_map>
 #include <vector>
 
 #include <arpa/inet.h>
 
-#include "base/bytes.h"
-#include "base/contains.h"
-#include "base/path_pattern.h"
-#include "base/url_path.h"
-#include "config/rules/shadowed_routes.h"
 #include "config/text/suggest.h"
 #include "config/text/syntax.h"
 
@@ -50,9 +44,6 @@ class Checks {
 
     void report_warnings() {
         warn_about_unused();
-        warn_about_paths();
-        warn_about_shadowed_routes();
-        warn_about_unguarded_head();
         warn_about_limits_below_workers();
         warn_about_long_holds();
     }
@@ -210,62 +201,6 @@ class Checks {
         }
     }
 
-    // Warns about each match.path and match.path_prefix that can never match a request.
-    void warn_about_paths() {
-        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
-            const RouteSettings& route = settings_.routes[i];
-            for (const ListenerSettings& listener : settings_.listeners) {
-                if (listener.name != route.listener) continue;
-                check_path(indexed("route", i) + ".match.path", route.match.path, listener);
-                check_path(indexed("route", i) + ".match.path_prefix", route.match.path_prefix, listener);
-            }
-        }
-    }
-
-    // Converts the placeholder syntax of other routers to Outrider's. Those routers use `*`, `:id`,
-    // `<int:id>` or `{id:int}`, or allow `{id}.json`.
-    static std::string with_placeholders_as_ids(std::string_view path) {
-        std::string out;
-        for (std::string_view rest = path.substr(1); !rest.empty();) {
-            std::string segment(take_until(rest, '/'));
-            if (segment.starts_with(':')) segment = "{" + segment.substr(1) + "}";
-            const bool foreign =
-                segment.find_first_of("*<{}") != std::string::npos && !is_id_segment(segment);
-            out.append("/").append(foreign ? "{id}" : segment);
-        }
-        if (path.ends_with('/')) out += '/';
-        return out;
-    }
-
-    void check_path(const std::string& key, const std::string& path, const ListenerSettings& listener) {
-        if (path.empty()) return;
-        if (const std::string meant = with_placeholders_as_ids(path); meant != path) {
-            std::string advice = "to match any one segment, write \"" + printable(meant) + "\"";
-            if (path.ends_with("/*") || path.ends_with("/**")) {
-                const std::string prefix = meant.substr(0, std::max<std::size_t>(meant.rfind('/'), 1));
-                advice += "; to match every path below it, write path_prefix = \"" + printable(prefix) + "\"";
-            }
-            warning(key, in_quotes(path) + " has a placeholder that only matches literally; " + advice);
-            return;
-        }
-
-        if (listener.passes_every_path()) return;
-        if (!listener.normalize_path.has_value() &&
-            percent_decoded(path).value_or(path).find(';') != std::string::npos) {
-            warning(key, in_quotes(path) +
-                             " matches no request: some services ignore ';parameters', so such requests get "
-                             "400; set normalize_path = true on the listener");
-            return;
-        }
-
-        const Result<std::string> sent = normal_path(path);
-        if (sent && *sent == path) return;
-        warning(key,
-                in_quotes(path) + " matches no request: " +
-                    (sent ? "paths are normalized before matching, and this one becomes " + in_quotes(*sent)
-                          : "such paths are rejected with 400 (see normalize_path on the listener)"));
-    }
-
     // A cluster's max_connections is divided among the workers, but each worker gets at least one connection.
     // Warns if the total can therefore exceed the limit.
     void warn_about_limits_below_workers() {
@@ -302,47 +237,6 @@ class Checks {
         }
     }
 
-    // Warns about a route that restricts GET but not HEAD, because most services run the GET handler for HEAD
-    // too (RFC 9110 section 9.3.2).
-    void warn_about_unguarded_head() {
-        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
-            const RouteSettings& route = settings_.routes[i];
-            const std::vector<std::string>& methods = route.match.methods;
-            const bool refuses =
-                !route.callers.empty() || route.rate_limit || (route.respond && route.respond->status >= 400);
-            if (!refuses || !contains(methods, "GET") || contains(methods, "HEAD")) continue;
-            warning(indexed("route", i) + ".match.methods",
-                    "a HEAD request bypasses this route's guard, and most services treat HEAD as GET; add "
-                    "\"HEAD\"");
-        }
-    }
-
-    // Compares each route with all earlier routes of its listener. That takes quadratic time, so the check
-    // gives up after kShadowWorkMax comparisons.
-    void warn_about_shadowed_routes() {
-        std::size_t work = 0;
-        std::unordered_map<std::string, std::vector<std::size_t>> by_listener;
-        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
-            const RouteSettings& route = settings_.routes[i];
-            std::vector<std::size_t>& earlier = by_listener[route.listener];
-            for (const std::size_t k : earlier) {
-                const RouteSettings& before = settings_.routes[k];
-                if (work > kShadowWorkMax) {
-                    warning(indexed("route", i),
-                            "too many routes to check whether this one and the later ones can ever match");
-                    return;
-                }
-                if (!shadows(before.match, route.match, work)) continue;
-                warning(indexed("route", i), "route " + in_quotes(route.name) + " never matches: route " +
-                                                 in_quotes(before.name) + " (" +
-                                                 line_of(indexed("route", k)) +
-                                                 ") comes first and matches all its requests");
-                break;
-            }
-            earlier.push_back(i);
-        }
-    }
-
     const Settings& settings_;
     Diagnostics& diagnostics_;
     std::vector<std::string> listeners_;
@@ -364,6 +258,7 @@ void validate(const Settings& settings, Diagnostics& diagnostics) {
 
     // An invalid value keeps its default, so a warning could be about a value that the user never wrote.
     if (diagnostics.has_errors()) return;
+    check_route_effects(settings, diagnostics);
     checks.report_warnings();
     warn_about_stores(settings, diagnostics);
     warn_about_leadership(settings, diagnostics);

@@ -31,6 +31,11 @@ const ListenerSettings* advertised_listener(const Settings& settings);
 // The remaining functions are the parts of validate(). It calls the warn_about functions only for a file
 // without errors.
 
+// Reports the routes that cannot do their job. Such a route is a hazard (Diagnostics::hazard) if requests
+// then bypass its guard or reach the wrong handler, and otherwise gets a warning. Like the warn_about
+// functions, this runs only for a file without errors.
+void check_route_effects(const Settings& settings, Diagnostics& diagnostics);
+
 // These check [store.NAME] and [route.idempotency].
 void check_stores(const Settings& settings, Diagnostics& diagnostics);
 void warn_about_stores(const Settings& settings, Diagnostics& diagnostics);

@@ -130,7 +130,7 @@ WAYS = {
     "tls": (LARGE, json_bytes, TLS),
     "key": (LARGE[:200_000], lambda body: json_bytes(body, ("Idempotency-Key", f"key-{next(NUMBERS)}")),
             {"routed": {"idempotency": {"store": "keys"}}, "more": STORE}),
-    "batch": (b"1", json_bytes, {"routed": {"batch": BATCH}}),
+    "batch": (b"1", json_bytes, {"routed": {"match": {"path": "/"}, "batch": BATCH}}),
     "pipelined": (b"", lambda _: request_bytes(), {"pipelining": {}}),
     "panic": (b"x", json_bytes, {"panic_percent": 100}),
     "header_rule": (b"x", json_bytes, {"routed": {"headers": {"request": {"set": {FIELD: "mail"}}}}}),
@@ -264,7 +264,7 @@ def forge(exchange):
 FORGERIES = {
     "plain": {},
     "stored": {"idempotency": {"store": "keys", "not_executed": ["429"]}},
-    "batch": {"batch": {**BATCH, "envelope": True}},
+    "batch": {"match": {"path": "/"}, "batch": {**BATCH, "envelope": True}},
 }
 
 

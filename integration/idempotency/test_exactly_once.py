@@ -229,7 +229,8 @@ def test_no_upstream_gets_a_clients_claim(postgres, serve, idempotency):
 
 def test_a_batch_carries_no_claim(serve):
     with ScriptedUpstream(status(200, b"[1]")) as upstream:
-        sidecar = serve(upstream.port, idempotency=None, batch={"format": "json-array", "path": "/bulk"})
+        sidecar = serve(upstream.port, idempotency=None, match={"path": "/pay"},
+                        batch={"format": "json-array", "path": "/bulk"})
         fields = [("Content-Type", "application/json"), *FORGED]
         assert post(sidecar, body=PAYMENT, fields=fields).status == 200
         assert [(request.target, claims_of(request)) for request in upstream.requests] == [(b"/bulk", [])]

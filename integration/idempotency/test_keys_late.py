@@ -275,6 +275,7 @@ def test_a_proxys_timeout_releases_no_key_that_the_upstream_did_not_get(serve):
 
 # ---- batches -----------------------------------------------------------------------------------------------
 
+PAY = {"path": "/pay"}
 BATCH = {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1}
 JSON = [("Content-Type", "application/json")]
 
@@ -285,7 +286,7 @@ def doubles(exchange):
 
 def test_a_late_batch_is_stored_and_does_not_hold_up_its_queue(serve):
     with endpoints(Turns(gate := Gate(doubles), doubles)) as (app,):
-        sidecar = serve(app.port, batch=BATCH)
+        sidecar = serve(app.port, match=PAY, batch=BATCH)
         key = time_out(sidecar, fields=HASTY + JSON, body=b"1")
         assert post(sidecar, fresh_key(), body=b"2", fields=JSON).body == b"4"
         gate.open()
@@ -299,7 +300,7 @@ def test_a_silent_batch_goes_on_for_its_parts_with_keys(serve, script, state):
     """If the batched call is rejected, another request in it may be to blame, so the rejection is not stored
     for any key."""
     with endpoints(gate := Gate(script)) as (app,):
-        sidecar = serve(app.port, batch={**BATCH, "linger": "1s", "max_items": 2},
+        sidecar = serve(app.port, match=PAY, batch={**BATCH, "linger": "1s", "max_items": 2},
                         cluster_keys={"read_timeout": "100ms"})
         key = fresh_key()
         with posted(sidecar, key, body=b"1", fields=JSON) as keyed, \
@@ -312,7 +313,7 @@ def test_a_silent_batch_goes_on_for_its_parts_with_keys(serve, script, state):
 
 def test_a_scheduled_retry_of_a_batch_completes_the_key_of_a_part_that_timed_out(serve):
     with endpoints(Turns(status(502, fields=[(b"Retry-After", b"2")]), doubles)) as (app,):
-        sidecar = serve(app.port, batch={**BATCH, "linger": "1s", "max_items": 2}, safe=True,
+        sidecar = serve(app.port, match=PAY, batch={**BATCH, "linger": "1s", "max_items": 2}, safe=True,
                         retry={**GENEROUS_RETRY, "backoff": {"base": "1ms", "max": "2s"}})
         key, hasty = fresh_key(), [("Outrider-Deadline-Ms", "1500")]
         with posted(sidecar, fresh_key(), body=b"2", fields=JSON) as patient:

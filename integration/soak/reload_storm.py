@@ -104,7 +104,8 @@ def configuration(rng, sidecar, ports, stores):
                 target = {"ranges": {"key": "path:1", "from": {"": low, rng.choice("opq"): high}}}
             routes += toml_table("[[route]]",
                                  {"name": path[1:] + ("" if place == "inbound" else "-2"), "listener": place,
-                                  "match": {"path_prefix": path}, **target, **keys})
+                                  "match": {"path" if "batch" in keys else "path_prefix": path},
+                                  **target, **keys})
     named = [name for name in CLUSTERS if f'"{name}"' in routes]
     return text + routes + "".join(some_cluster(rng, name, ports) for name in named) + stores
 

@@ -58,7 +58,7 @@ class Node(Sidecar):
                      "linger": pick(["0s", "0s", "30ms"]),
                      **pick([{}, {}, {"max_in_flight": 1}, {"max_in_flight": 2}]),
                      **pick([{}, {"path": f"/{name}/{kind}/bulk"}])}
-            text += route(f"{name}-{kind}", match={"path_prefix": f"/{name}/{kind}"}, safe=kind == "safe",
+            text += route(f"{name}-{kind}", match={"path": f"/{name}/{kind}"}, safe=kind == "safe",
                           cluster=pick(["http1", "http2"]), timeout=pick(["400ms", "2s"]), batch=batch,
                           idempotency={"store": "keys", "wait_timeout": "200ms"})
         for protocol, port in self.world.ports.items():

@@ -113,7 +113,7 @@ def test_lines_are_joined_and_each_client_gets_the_status_and_the_headers(serve,
 
 
 @pytest.mark.parametrize("batch, more, target", [
-    ({"path": "/bulk"}, {}, b"/bulk?db=a"),
+    ({"path": "/bulk"}, {"match": {"path": "/write"}}, b"/bulk?db=a"),
     ({}, {"match": {"path_prefix": "/write"}, "rewrite": {"prefix": "/v2"}}, b"/v2?db=a")])
 def test_a_call_keeps_the_query_with_any_path(serve, batch, more, target):
     _, (call,) = share(serve, {**LINES, **batch}, says(204, b""),

@@ -58,7 +58,8 @@ def fire_http2(sidecar, fields=()):
 @pytest.mark.parametrize("kind", ["plain", "keyed", "batched"])
 def test_every_whole_request_is_delivered(serve, kind):
     settings = {"keyed": {"idempotency": {"store": "keys"}},
-                "batched": {"batch": {"format": "json-array", "path": "/bulk", "linger": "50ms"}}}
+                "batched": {"match": {"path": "/job"},
+                            "batch": {"format": "json-array", "path": "/bulk", "linger": "50ms"}}}
     with endpoints(echo) as (app,):
         sidecar = serve(app.port, **settings.get(kind, {}))
         for n in range(40):

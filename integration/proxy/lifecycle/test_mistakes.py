@@ -14,6 +14,7 @@ listen = "127.0.0.1:8080"
 [[route]]
 listener = "in"
 cluster = "app"
+match.path = "/first"
 # route
 [[route]]
 listener = "in"

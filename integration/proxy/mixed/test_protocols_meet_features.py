@@ -117,7 +117,8 @@ def test_calls_pages_and_tunnels_share_an_http2_cluster_on_a_unix_socket(tmp_pat
         assert (client.sock.recv(1), talk.end().code) == (b"a", 0)
 
 
-@pytest.mark.parametrize("keys", [{"batch": {"format": "json-array", "path": "/bulk"}},
+@pytest.mark.parametrize("keys", [{"match": {"path": "/t.T/Talk"},
+                                   "batch": {"format": "json-array", "path": "/bulk"}},
                                   {"safe": True}, {"fault": {"delay": "10ms"}}],
                          ids=str)
 def test_streams_pass_through_routes_meant_for_buffered_requests(keys):
@@ -134,7 +135,7 @@ def test_streams_pass_through_routes_meant_for_buffered_requests(keys):
 
 def test_batch_is_sent_over_http2():
     with Http2Upstream(lambda stream: stream.reply(stream.body)) as upstream, \
-         Sidecar(route(cluster="app", batch={"format": "json-array", "path": "/bulk"})
+         Sidecar(route(cluster="app", match={"path": "/"}, batch={"format": "json-array", "path": "/bulk"})
                  + cluster("app", upstream.port, protocol="http2")) as sidecar:
         assert json.loads(sidecar.get(method="POST", body=b'{"a":1}',
                                       fields=[("Content-Type", "application/json")]).body) == {"a": 1}

@@ -153,7 +153,8 @@ def test_requests_for_two_clusters_share_no_call(two):
     batch = {"format": "json-array", "path": "/bulk"}
     sidecar, clusters, low, high = two
     low.script, high.script = gates = [Gate(app.script) for app in (low, high)]
-    assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, batch=batch) + clusters)[0] == 200
+    routes = ranges({"": "accounts-a", "m": "accounts-m"}, match={"path": "/"}, batch=batch)
+    assert sidecar.reload(routes + clusters)[0] == 200
     clients = [RawClient(sidecar.port) for _ in range(6)]
     for client, name in zip(clients, "amamam"):
         client.send(request_bytes(fields=[*account(name), ("Content-Type", "application/json")],

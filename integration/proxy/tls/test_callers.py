@@ -171,7 +171,7 @@ def test_callers_share_no_batch():
                        fields=[(b"Content-Type", b"application/json")])
 
     owners = [WEB, ADMIN] * 4
-    with serving(bulk,
+    with serving(bulk, match={"path": "/"},
                  batch={"format": "json-array", "path": "/bulk", "linger": "500ms"}) as (sidecar, upstream), \
          contextlib.ExitStack() as stack:
         clients = [stack.enter_context(TlsClient(sidecar.port, own)) for own in owners]

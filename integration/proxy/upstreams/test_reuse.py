@@ -220,12 +220,12 @@ def test_a_login_stays_with_one_of_several_weighted_clusters():
 
 def test_pinned_requests_are_not_batched(serve):
     with endpoints(with_login) as (app,):
-        sidecar = serve(app.port, batch={"format": "json-array", "path": "/bulk"})
+        sidecar = serve(app.port, match={"path": "/"}, batch={"format": "json-array", "path": "/bulk"})
         with sidecar.client() as alice:
             log_in(alice)
-            response = ask(alice, "/item", method="POST", body=json.dumps({}).encode(),
+            response = ask(alice, "/", method="POST", body=json.dumps({}).encode(),
                            fields=[("Content-Type", "application/json")])
-        assert (response.body, app.requests[-1].target) == (b"alice", b"/item")
+        assert (response.body, app.requests[-1].target) == (b"alice", b"/")
 
 
 def test_the_pinned_connection_is_the_credential_of_a_key_at_any_age(serve):

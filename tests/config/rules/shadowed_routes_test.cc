@@ -162,16 +162,6 @@ endpoints = ["c:80"]
                     "f.toml:17:1: warning: cluster[3]: cluster 'c' is not used by any route"));
 }
 
-TEST(ConfigGuards, AGuardForGetWithoutHeadIsAWarning) {
-    const auto warnings = [](const std::string& listed, const std::string& status) {
-        return lines_of(parse_text("[[route]]\nlistener = \"in\"\nmatch.methods = " + listed +
-                                   "\nrespond.status = " + status + "\n" + smallest_file()));
-    };
-    EXPECT_THAT(warnings(R"(["GET"])", "403"), ElementsAre(testing::HasSubstr("a HEAD request bypasses")));
-    EXPECT_THAT(warnings(R"(["GET", "HEAD"])", "403"), IsEmpty());
-    EXPECT_THAT(warnings(R"(["GET"])", "200"), IsEmpty());
-}
-
 TEST(ConfigAddresses, CollidingAddressesAreErrors) {
     constexpr bool kCollide = true;
     constexpr bool kDistinct = false;
