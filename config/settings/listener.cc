@@ -91,8 +91,9 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
         {.unset = "unset: only ambiguous paths",
          .doc = "Whether to normalize request paths. By default, Outrider [forwards a path "
                 "unchanged](../explanations/http.md#path-normalization) unless your service could interpret "
-                "it as a path of another route. `true` normalizes every path and rejects "
-                "escaped slashes. `false` forwards every path unchanged, so a client can bypass "
+                "it as a path of another route. `true` normalizes every path, and rejects "
+                "escaped slashes and paths that could bypass a guard. `false` forwards every path unchanged, "
+                "so a client can bypass "
                 "a route that protects a path by spelling the path differently."});
     v.field(
         "half_close", s.half_close,

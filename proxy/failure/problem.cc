@@ -67,9 +67,10 @@ constexpr Problem kProblems[] = {
                   "listener.header_timeout, listener.body_idle_timeout, listener.min_body_rate")),
     row(kAmbiguousPath, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
         "The request is not valid HTTP.",
-        hint("the path is ambiguous", "listener.normalize_path",
-             "If such requests are legitimate, choose how paths are normalized. They may then bypass a "
-             "route.")),
+        hint(
+            "the path is ambiguous", "listener.normalize_path",
+            "If such requests are legitimate, choose how paths are normalized. With false, they may bypass a "
+            "guard.")),
     row(kOtherSpelling, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
         "The path differs from a protected path only in letter case or a trailing slash.",
         hint("variants of the path match routes with different guards", "route.match",

@@ -191,25 +191,68 @@ RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead
     return search.choose();
 }
 
-Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
-    // A crafted path can be decoded in hundreds of ways. Whether a route matches the host, method and headers
-    // does not depend on the decoding, so cache that result for each route.
-    std::vector<std::optional<bool>> searched(listener.routes.size());
-    const auto reachable = [&](std::uint32_t candidate) {
-        std::optional<bool>& known = searched[candidate];
-        if (!known.has_value())
-            known = matches_apart_from_path(listener.routes[candidate].settings->match, head);
-        return *known;
-    };
-    const auto route_of = [&](std::string_view reading, unsigned decodings) {
+// Finds the routes for the readings of one request's path.
+class PathReadings {
+  public:
+    PathReadings(const ListenerEntry& listener, const http::RequestHead& head)
+        : listener_(listener), head_(head), searched_(listener.routes.size()) {}
+
+    RouteChoice route_of(std::string_view reading, unsigned decodings) {
         const auto matches = [&](const filters::PathRoute& route) {
             return filters::reading_matches(route, reading, decodings);
         };
-        const RouteEntry* const route =
-            route_of_path(listener, head, reading, decodings, matches, reachable).route;
+        const auto reachable = [&](std::uint32_t candidate) {
+            std::optional<bool>& known = searched_[candidate];
+            if (!known.has_value())
+                known = matches_apart_from_path(listener_.routes[candidate].settings->match, head_);
+            return *known;
+        };
+        return route_of_path(listener_, head_, reading, decodings, matches, reachable);
+    }
+
+  private:
+    const ListenerEntry& listener_;
+    const http::RequestHead& head_;
+
+    // A crafted path can be decoded in hundreds of ways. Whether a route matches the host, method and headers
+    // does not depend on the decoding, so cache that result for each route.
+    std::vector<std::optional<bool>> searched_;
+};
+
+Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
+    PathReadings readings(listener, head);
+    const auto route_of = [&](std::string_view reading, unsigned decodings) {
+        const RouteEntry* const route = readings.route_of(reading, decodings).route;
         return route == nullptr ? nullptr : &route->path_route;
     };
     return filters::choose_path(head.path(), route_of, listener.matches_escapes);
+}
+
+// Returns the path's normal form. Fails if a service could read that form as a path of a route whose guard
+// the request has not met, as "/admin;x" can be read as "/admin". Other ambiguous paths are accepted.
+Result<std::string> guarded_normal_path(const ListenerEntry& listener, const http::RequestHead& head) {
+    Result<std::string> normal = normal_path(head.path());
+    if (!normal) return normal;
+    PathReadings readings(listener, head);
+    const RouteEntry* const own = readings.route_of(*normal, /*decodings=*/0).route;
+    if (own == nullptr || own->settings->clusters.empty()) return normal;
+
+    const auto is_bypassed = [&](const RouteEntry& other) {
+        return !keeps_guards(*other.settings, *own->settings, head.method_text());
+    };
+    const auto is_at_risk = [&](const RouteEntry& other) {
+        return is_bypassed(other) && matches_apart_from_path(other.settings->match, head);
+    };
+    if (std::ranges::none_of(listener.routes, is_at_risk)) return normal;
+
+    // choose_path() requires all readings to have one destination, so only two destinations are told apart.
+    const filters::PathRoute guarded;
+    const auto route_of = [&](std::string_view reading, unsigned decodings) {
+        const RouteChoice other = readings.route_of(reading, decodings);
+        return other.loses_guard || (other.route != nullptr && is_bypassed(*other.route)) ? &guarded
+                                                                                          : nullptr;
+    };
+    return filters::choose_path(*normal, route_of, listener.matches_escapes);
 }
 
 }  // namespace
@@ -230,8 +273,9 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
     const std::string_view path = head.path();
     if (listener.paths == PathHandling::kUnchanged) return {};
     if (!listener.matches_escapes && is_plain_path(path)) return {};
-    const Result<std::string> chosen =
-        listener.paths == PathHandling::kNormalized ? normal_path(path) : unambiguous_path(listener, head);
+    const Result<std::string> chosen = listener.paths == PathHandling::kNormalized
+                                           ? guarded_normal_path(listener, head)
+                                           : unambiguous_path(listener, head);
     if (!chosen) return chosen.error();
     if (*chosen != path) head.replace_path(arena.join({*chosen, head.path_and_query().substr(path.size())}));
     return {};

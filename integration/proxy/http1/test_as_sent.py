@@ -83,9 +83,31 @@ def test_only_routes_that_the_request_can_reach_count(serve):
 
 def test_normalize_path_in_the_file_normalizes_every_path(serve):
     sidecar = serve(DENY + route(cluster="app"), normalize_path=True)
-    assert [received_path(sidecar, target) for target in ("/a%2Fb", "/a//%62", "/admin;x")] == [
-        400, "/a/b", "/admin;x"]
+    assert [received_path(sidecar, target) for target in ("/a%2Fb", "/a//%62", "/shop;x")] == [
+        400, "/a/b", "/shop;x"]
     assert received_path(serve(normalize_path=True), "/a//b") == "/a/b"
+
+
+DISGUISED = ["/admin;x", "/admin%3Bx", "/%2561dmin", "/admin%252Fx", "/;x/admin", "/a/%252E%252E/admin",
+             "/ADMIN;x"]
+
+
+def test_normalize_path_rejects_a_path_that_could_be_read_as_a_guarded_one(serve):
+    sidecar = serve(DENY + route("shop", match={"path": "/shop"}, cluster="app") + route(cluster="app"),
+                    normalize_path=True)
+    assert [received_path(sidecar, target) for target in DISGUISED] == [400] * len(DISGUISED)
+    assert [received_path(sidecar, target) for target in ("//admin", "/admin/a;x", "/shop;id=1")] == [
+        403, 403, "/shop;id=1"]
+
+
+@pytest.mark.parametrize("first, rest", [
+    ({"match": {"path_prefix": "/admin"}}, {}),
+    ({"match": {"path_prefix": "/admin", "host": "inner"}, "rate_limit": {"rate": 1000}}, {}),
+    ({"match": {"path_prefix": "/admin"}, "rate_limit": {"rate": 1000}}, {"rate_limit": {"rate": 1000}})])
+def test_normalize_path_accepts_an_ambiguous_path_if_no_guard_is_lost(serve, first, rest):
+    sidecar = serve(route("first", cluster="app", **first) + route(cluster="app", **rest),
+                    normalize_path=True)
+    assert [received_path(sidecar, target) for target in DISGUISED] == DISGUISED
 
 
 def test_path_cannot_escape_a_rewrite(serve):
