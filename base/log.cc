@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "base/debug_log.h"
+#include "base/printable.h"
 
 namespace outrider {
 
@@ -112,7 +113,9 @@ void write_log(LogLevel level, fmt::string_view format, fmt::format_args args) {
     constexpr spdlog::level::level_enum kLevels[] = {spdlog::level::debug, spdlog::level::info,
                                                      spdlog::level::warn, spdlog::level::err};
     const auto spdlog_level = kLevels[static_cast<std::size_t>(level)];
-    if (spdlog::should_log(spdlog_level)) spdlog::log(spdlog_level, "{}", fmt::vformat(format, args));
+    if (!spdlog::should_log(spdlog_level)) return;
+    // A message may quote a peer, which must not be able to forge a line or to control a terminal.
+    spdlog::log(spdlog_level, "{}", printable_text(fmt::vformat(format, args)));
 }
 
 void init_log() {

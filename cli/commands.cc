@@ -17,7 +17,9 @@
 #include "base/contains.h"
 #include "base/json/document.h"
 #include "base/log.h"
+#include "base/printable.h"
 #include "base/process_limits.h"
+#include "base/terminal.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "base/uv/rotation_signal.h"
@@ -47,7 +49,7 @@ constexpr const char* kShorthandName = "(command line)";
 bool print_errors(const config::LoadResult& loaded) {
     if (loaded.settings) return false;
     for (const config::Diagnostic& diagnostic : loaded.diagnostics)
-        std::fprintf(stderr, "%s\n", config::to_string(diagnostic).c_str());
+        print_escaped_line(stderr, config::to_string(diagnostic));
     return true;
 }
 
@@ -97,7 +99,7 @@ int serve(std::string config_path, std::optional<std::string> text) {
         server.start([&server] { return std::make_unique<proxy::Admin>(server); });
     if (!problems.empty()) {
         for (const std::string& problem : problems)
-            std::fprintf(stderr, "%s\n", problem.c_str());
+            print_escaped_line(stderr, problem);
         std::fflush(nullptr);
         flush_log();
         // Exit without running destructors, because a partly started server cannot be shut down cleanly.
@@ -151,13 +153,13 @@ void warn_of_new_relative_store(const config::Shorthand& options, const std::str
                  "outrider: warning: creating an empty key store in %s because --keys is a relative path. If "
                  "started from another directory, Outrider will not find these keys and will execute retries "
                  "again; use an absolute path\n",
-                 path->c_str());
+                 printable_text(*path).c_str());
 }
 
 }  // namespace
 
 int failed(const std::string& reason) {
-    std::fprintf(stderr, "outrider: %s\n", reason.c_str());
+    print_escaped_lines(stderr, "outrider: " + reason);
     return 1;
 }
 
@@ -174,12 +176,12 @@ void delay_for(Duration delay) {
 int run_sidecar(const std::string& config_path, const std::vector<std::string>& command) {
     if (config::is_control_file(config_path)) {
         return failed(config_path + " configures a control-plane node; start it with: outrider control -c " +
-                      config_path);
+                      shell_word(config_path));
     }
     const bool is_address = parse_decimal(config_path) || config_path.find(':') != std::string::npos;
     if (is_address && ::access(config_path.c_str(), F_OK) != 0)
         return failed("no such config file: " + config_path +
-                      "; to proxy a service at that address, use --to " + config_path);
+                      "; to proxy a service at that address, use --to " + shell_word(config_path));
     if (!command.empty()) return run_file_with_command(config_path, command);
     init_log();
     return serve(config_path, std::nullopt);
@@ -227,9 +229,10 @@ int run_control(const std::string& config_path) {
     init_log();
     const config::ControlLoadResult loaded = config::load_control_file(config_path);
     if (!loaded.settings && config::load_file(config_path).settings)
-        return failed(config_path + " configures a sidecar; start it with: outrider run -c " + config_path);
+        return failed(config_path + " configures a sidecar; start it with: outrider run -c " +
+                      shell_word(config_path));
     for (const auto& diagnostic : loaded.diagnostics)
-        std::fprintf(stderr, "%s\n", config::to_string(diagnostic).c_str());
+        print_escaped_line(stderr, config::to_string(diagnostic));
     if (!loaded.settings) return 1;
     if (const auto level = set_log_level(loaded.settings->log_level); !level)
         return failed(level.error().message);
@@ -269,16 +272,16 @@ int validate(const std::string& config_path) {
     }
 
     for (const auto& diagnostic : diagnostics) {
-        std::fprintf(diagnostic.severity == config::Diagnostic::Severity::kError ? stdout : stderr, "%s\n",
-                     config::to_string(diagnostic).c_str());
+        print_escaped_line(diagnostic.severity == config::Diagnostic::Severity::kError ? stdout : stderr,
+                           config::to_string(diagnostic));
     }
     if (!valid) return 1;
 
     // Only warn about unusable certificates, because validation often runs on a build machine that does not
     // have the certificate files.
     if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
-        std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().message.c_str());
-    if (!roots) std::fprintf(stderr, "%s: warning: %s\n", config_path.c_str(), roots.error().message.c_str());
+        print_escaped_line(stderr, config_path + ": warning: tls: " + identity.error().message);
+    if (!roots) print_escaped_line(stderr, config_path + ": warning: " + roots.error().message);
     std::printf("OK\n");
     return 0;
 }
@@ -308,11 +311,9 @@ int inject_manifests(const std::vector<std::string>& paths, const std::string& c
     const auto injected = inject_files(files, options);
     if (!injected) return failed(injected.error().message);
     for (const std::string& note : injected->notes)
-        std::fprintf(stderr, "outrider: %s\n", note.c_str());
+        print_escaped_line(stderr, "outrider: " + note);
 
-    const bool written =
-        std::fwrite(injected->text.data(), 1, injected->text.size(), stdout) == injected->text.size();
-    return written && std::fflush(stdout) == 0 ? 0 : failed("cannot write to standard output");
+    return print_data(injected->text) ? 0 : failed("cannot write to standard output");
 }
 
 int probe(const AdminTarget& target, const std::string& path, Duration timeout) {
@@ -320,7 +321,9 @@ int probe(const AdminTarget& target, const std::string& path, Duration timeout) 
     if (!address) return failed(address.error().message);
     const auto response = admin_call(*address, "GET", path, timeout);
     if (!response) return failed(unreachable_message(*address, response.error().message));
-    std::fputs(response->body.c_str(), response->status == 200 ? stdout : stderr);
+    std::string_view line = response->body;
+    if (line.ends_with('\n')) line.remove_suffix(1);
+    print_escaped_line(response->status == 200 ? stdout : stderr, line);
     return response->status == 200 ? 0 : 1;
 }
 
@@ -364,7 +367,7 @@ int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
     const auto result = json::parse_document(response->body);
     if (!result.contains("messages")) return failed("reload rejected: " + response->body);
     for (const nlohmann::json& message : result["messages"]) {
-        if (message.is_string()) std::fprintf(stderr, "%s\n", message.get<std::string>().c_str());
+        if (message.is_string()) print_escaped_line(stderr, message.get<std::string>());
     }
     if (response->status != 200) return failed("reload rejected; the previous configuration is still in use");
     std::printf("OK\n");

@@ -10,6 +10,7 @@
 
 #include "base/alert_table.h"
 #include "base/contains.h"
+#include "base/terminal.h"
 #include "cli/inject/workload.h"
 #include "config/text/syntax.h"
 
@@ -189,7 +190,7 @@ void Checks::check_pod(const AskedPod& pod) {
     const std::string name = name_of(pod.object);
     const bool starting = is_starting(survey_, pod);
     const std::string look =
-        fmt::format("Run `kubectl describe pod {0}` and `kubectl logs {0} -c outrider`.", name);
+        fmt::format("Run `kubectl describe pod {0}` and `kubectl logs {0} -c outrider`.", shell_word(name));
     if (pod.failure.find("pods/exec") != std::string::npos) {
         add("pod", kFinding, name + " cannot be queried: " + pod.failure,
             "You need permission to `create` pods/exec in this namespace.");

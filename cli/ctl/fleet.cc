@@ -108,7 +108,7 @@ int show_fleet(const FleetCommand& command) {
     };
     const auto on_keys = [&](const Result<rollout::TxnResult>& reply) {
         if (!reply) {
-            run.fail(reply.error().message);
+            run.fail(printable(reply.error().message));
             return;
         }
         fleet = rollout::fleet_of(command.prefix, *reply);

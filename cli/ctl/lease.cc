@@ -98,7 +98,7 @@ class KeepAliveRun {
         }
         if (keeper_->observe(now) != client::LeaseKeeper::State::kHeld) {
             run_.fail("could not renew the lease in time: " +
-                      (reply.ok() ? "the response came too late" : reply.reason));
+                      (reply.ok() ? "the response came too late" : printable(reply.reason)));
             return;
         }
 

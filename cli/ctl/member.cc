@@ -4,6 +4,7 @@
 #include <map>
 
 #include "base/bytes.h"
+#include "base/terminal.h"
 #include "cli/ctl/run.h"
 
 namespace outrider::cli {
@@ -197,7 +198,7 @@ class StatusRun {
             ++failed;
             const auto& reply = results_[i].reply;
             const std::string prefix = reply.reason_names_endpoint ? "" : endpoints_[i] + ": ";
-            std::fprintf(stderr, "outrider ctl: %s%s\n", prefix.c_str(), reply.reason.c_str());
+            print_escaped_line(stderr, "outrider ctl: " + prefix + reply.reason);
         }
         const bool one_cluster = check_cluster_ids();
         run_.finish(failed == 0 && one_cluster ? 0 : 1);

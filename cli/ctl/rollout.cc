@@ -11,6 +11,7 @@
 #include "base/bytes.h"
 #include "base/ed25519.h"
 #include "base/printable.h"
+#include "base/terminal.h"
 #include "base/uv/acceptor.h"
 #include "cli/common/secret_files.h"
 #include "cli/ctl/rollout_diff.h"
@@ -147,8 +148,7 @@ class RolloutRun final : private Timer {
             json["seconds"] = seconds_of(*line.took);
             text = fmt::format("{:<84} {:4.{}f} s", text, seconds_of(*line.took), *line.took < 10s ? 1 : 0);
         }
-        std::fputs((run_.json() ? json_line(json) : text + "\n").c_str(), stdout);
-        std::fflush(stdout);
+        print_data(run_.json() ? json_line(json) : printable_lines(text) + "\n");
     }
 
     CtlRun& run_;

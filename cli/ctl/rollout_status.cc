@@ -140,7 +140,7 @@ void read_view(CtlRun& run, const rollout::Keys& keys, std::vector<store::Op> re
                          if (reply) {
                              done(keys.view_of(*reply));
                          } else {
-                             run.fail(reply.error().message);
+                             run.fail(printable(reply.error().message));
                          }
                      });
 }

@@ -9,6 +9,7 @@
 #include <fmt/format.h>
 
 #include "base/printable.h"
+#include "base/terminal.h"
 
 namespace outrider::cli {
 namespace {
@@ -91,32 +92,34 @@ void CtlRun::open_session(std::function<void(bool in_session)> done) {
 }
 
 int ctl_failed(const std::string& reason, int code) {
-    std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
+    print_escaped_lines(stderr, "outrider ctl: " + reason);
     return code;
 }
 
 void CtlRun::fail(const std::string& reason) {
     if (finished_) return;
-    finish(ctl_failed(printable_lines(reason)));
+    finish(ctl_failed(reason));
 }
 
 std::string CtlRun::reason_of(client::Outcome outcome, int code, const std::string& endpoint,
                               const std::string& reason) {
+    // The server's text must not add lines to the message.
+    const std::string shown = printable(reason);
     switch (outcome) {
         case client::Outcome::kUnknown:
-            return "the outcome is unknown; the change may have taken effect: " + reason;
+            return "the outcome is unknown; the change may have taken effect: " + shown;
         case client::Outcome::kUnavailable:
             return (endpoint.empty() ? "no endpoint responded: " : "no endpoint could serve the request: ") +
-                   reason;
+                   shown;
         case client::Outcome::kRefused:
             // An error without a code did not come from the control plane, so name its source.
-            if (code == 0) return endpoint + ": " + reason;
+            if (code == 0) return endpoint + ": " + shown;
             if (reason == kTooLarge) return reason + kLimits;
             break;
         case client::Outcome::kOk:
             break;
     }
-    return reason;
+    return shown;
 }
 
 client::CallOptions CtlRun::call_options() const {
@@ -125,9 +128,7 @@ client::CallOptions CtlRun::call_options() const {
 
 void CtlRun::print(std::string_view text) {
     if (finished_) return;
-    const bool written =
-        std::fwrite(text.data(), 1, text.size(), stdout) == text.size() && std::fflush(stdout) == 0;
-    if (!written) fail("cannot write to standard output");
+    if (!print_data(text)) fail("cannot write to standard output");
 }
 
 void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::function<void(CtlRun&)> begin) {
@@ -135,6 +136,12 @@ void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::funct
         CtlRun run(*options);
         *options->exit_code = run.run([&] { begin(run); });
     });
+}
+
+void Table::add(std::vector<std::string> row) {
+    for (std::string& cell : row)
+        cell = printable(cell);
+    rows_.push_back(std::move(row));
 }
 
 std::string Table::text() const {
@@ -160,18 +167,6 @@ std::string Table::text() const {
 
 std::string printable(std::string_view bytes) {
     return printable_text(bytes);
-}
-
-std::string shell_word(const std::string& word) {
-    const auto plain = [](unsigned char c) {
-        return std::isalnum(c) != 0 ||
-               std::string_view("%+,-./:=@_").find(static_cast<char>(c)) != std::string_view::npos;
-    };
-    if (!word.empty() && std::all_of(word.begin(), word.end(), plain)) return word;
-    std::string out = "'";
-    for (const char c : word)
-        out += c == '\'' ? std::string("'\\''") : std::string(1, c);
-    return out + "'";
 }
 
 std::string hex_id(std::uint64_t id) {

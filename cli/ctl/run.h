@@ -113,8 +113,8 @@ class Table {
   public:
     explicit Table(std::vector<std::string> heading) : rows_{std::move(heading)} {}
 
-    // A row must not have more cells than the heading.
-    void add(std::vector<std::string> row) { rows_.push_back(std::move(row)); }
+    // A row must not have more cells than the heading. The cells are escaped with printable().
+    void add(std::vector<std::string> row);
 
     // Returns whether the table has only its heading.
     bool empty() const { return rows_.size() == 1; }
@@ -128,9 +128,6 @@ class Table {
 
 // Formats a key or a value for display; bytes that are not printable UTF-8 become \xNN.
 std::string printable(std::string_view bytes);
-
-// Returns `word` as a shell must get it: unchanged, or in single quotes if it has special characters.
-std::string shell_word(const std::string& word);
 
 // Formats a member or lease id as 0x and 16 hexadecimal digits.
 std::string hex_id(std::uint64_t id);

@@ -4,6 +4,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json/document.h"
+#include "base/printable.h"
+#include "base/terminal.h"
 #include "base/units.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/secret_files.h"
@@ -50,7 +52,7 @@ int list_leaders(const SidecarCommand& command) {
     const auto response = call_sidecar(command, "GET", "/leader");
     if (!response) return 1;
     if (command.options->json) {
-        std::printf("%s\n", response->dump().c_str());
+        print_escaped_line(stdout, printable_json(response->dump()));
         return 0;
     }
 
@@ -77,13 +79,13 @@ int transfer_leadership(const SidecarCommand& command) {
     const std::string query = "?wait&to=" + command.to + (command.force ? "&force" : "");
     const auto response = call_sidecar(command, "POST", "/leader/" + command.group + "/transfer" + query);
     if (!response) return 1;
-    const std::string leader = response->value("leader", "another member");
+    const std::string leader = printable(response->value("leader", "another member"));
     std::string sentence = leader + " is now the leader of " + command.group + ", with fencing token " +
                            response->value("token", Json()).dump();
     if (response->value("standby", "") == "cold")
         sentence +=
             "\nIts program may still be starting; run `outrider ctl leadership list` on " + leader + ".";
-    std::puts((command.options->json ? response->dump() : sentence).c_str());
+    print_escaped_lines(stdout, command.options->json ? printable_json(response->dump()) : sentence);
     return 0;
 }
 
@@ -100,7 +102,7 @@ int list_gossip_members(const SidecarCommand& command) {
     if (!response->contains("self"))
         return ctl_failed("gossip is not enabled on this sidecar: its config has no [gossip] table");
     if (command.options->json) {
-        std::printf("%s\n", response->dump().c_str());
+        print_escaped_line(stdout, printable_json(response->dump()));
         return 0;
     }
 
@@ -130,7 +132,7 @@ int mark_endpoint(const SidecarCommand& command, bool avoid) {
                                              command.avoid_for +
                                              "; at most half of a cluster's endpoints are avoided"
                                        : "members may use " + command.endpoint + " again";
-    std::puts((command.options->json ? response->dump() : sentence).c_str());
+    print_escaped_lines(stdout, command.options->json ? printable_json(response->dump()) : sentence);
     if (avoid && response->at("avoided_in").empty())
         std::fputs(
             "warning: this has no effect on this sidecar: no cluster has that endpoint, or too few others "

@@ -9,6 +9,7 @@
 
 #include "base/bytes.h"
 #include "base/printable.h"
+#include "base/terminal.h"
 #include "base/wal/posix_files.h"
 #include "cli/common/http_call.h"
 #include "cli/ctl/run.h"

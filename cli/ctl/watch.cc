@@ -3,6 +3,7 @@
 
 #include <csignal>
 
+#include "base/terminal.h"
 #include "base/uv/acceptor.h"
 #include "cli/ctl/run.h"
 
@@ -47,7 +48,7 @@ class WatchRun {
           signals_(run.loop(), {SIGINT, SIGTERM}, [this](int) { run_.finish(); }) {
         // An established watch runs forever; a watch that is never established is a failure.
         run.loop().after(run.options().timeout_value(), [this] {
-            if (!watch_.ever_streamed()) run_.fail("no endpoint responded: " + last_error_);
+            if (!watch_.ever_streamed()) run_.fail("no endpoint responded: " + printable(last_error_));
         });
     }
 
@@ -85,14 +86,14 @@ class WatchRun {
     // Reports a repeated failure only once: the watch retries by itself.
     void on_error(const std::string& reason) {
         if (!watch_.ever_streamed() && watch_.secret_refused()) {
-            run_.fail(reason);
+            run_.fail(printable(reason));
             return;
         }
 
         const bool repeated = reason == last_error_;
         last_error_ = reason;
         if (watch_.ever_streamed() && !repeated)
-            std::fprintf(stderr, "outrider ctl: resuming the watch after an error: %s\n", reason.c_str());
+            print_escaped_line(stderr, "outrider ctl: resuming the watch after an error: " + reason);
     }
 
     CtlRun& run_;

@@ -2,7 +2,7 @@
 // from earlier scenarios.
 #include <cstdlib>
 
-#include "cli/ctl/run.h"
+#include "base/terminal.h"
 #include "cli/demo/examples.h"
 #include "cli/demo/fleet.h"
 #include "cli/demo/scenarios.h"

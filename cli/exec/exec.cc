@@ -15,6 +15,7 @@
 
 #include "base/json/document.h"
 #include "base/log.h"
+#include "base/printable.h"
 #include "base/uv/poll.h"
 #include "cli/common/admin_client.h"
 #include "cli/exec/container_probe.h"
@@ -33,7 +34,7 @@ constexpr std::size_t kExecLineMax = 1000;
 // Writes a line to stderr. The line is dropped if the write would block, because the wrapper must keep
 // sending reports to the sidecar.
 void say(const std::string& text) {
-    write_lines_if_ready(STDERR_FILENO, "outrider exec: " + text.substr(0, kExecLineMax) + "\n");
+    write_lines_if_ready(STDERR_FILENO, "outrider exec: " + printable_text(text, kExecLineMax) + "\n");
 }
 
 std::uint64_t random_wrapper_id() {

@@ -9,6 +9,8 @@
 
 #include "base/contains.h"
 #include "base/path_pattern.h"
+#include "base/printable.h"
+#include "base/terminal.h"
 #include "cli/inject/autoscalers.h"
 #include "cli/inject/control.h"
 #include "cli/inject/file_changes.h"
@@ -69,8 +71,8 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
     }
     if (keys.empty() || contains(keys, "url")) return "url";
     if (keys.size() == 1) return keys.front();
-    throw InjectRefusal{
-        fmt::format("Secret {0} has no key named url; specify the key with --keys-secret {0}/KEY", name)};
+    throw InjectRefusal{fmt::format("Secret {0} has no key named url; specify the key with --keys-secret {1}",
+                                    name, shell_word(name + "/KEY"))};
 }
 
 // Returns the name of the annotation in which the workload lists its exactly-once paths. The deprecated name
@@ -231,12 +233,12 @@ void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
 
     throw InjectRefusal{fmt::format(
         "replicas must share their idempotency keys, or a retry that reaches another pod is executed twice. "
-        "Put the URL of a PostgreSQL or Redis server in a Secret, and add --keys-secret {0}-keys:\n"
+        "Put the URL of a PostgreSQL or Redis server in a Secret, and add --keys-secret {0}:\n"
         "  outrider schema postgres | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"    # only for PostgreSQL\n"
-        "  kubectl create secret generic {0}-keys --from-literal=url=\"$DATABASE_URL\"\n"
+        "  kubectl create secret generic {0} --from-literal=url=\"$DATABASE_URL\"\n"
         "deploy/kubernetes/example/keys.yaml has a small Redis. If retries need no protection, add "
         "--no-keys. To choose per workload, set the pod annotation `{1}: NAME` (or `none`)",
-        name_of(workload.object()), kKeysAnnotation)};
+        shell_word(name_of(workload.object()) + "-keys"), kKeysAnnotation)};
 }
 
 std::string changes_for(const Workload& workload, const InjectOptions& options, const InjectPlan& plan) {
@@ -573,13 +575,13 @@ std::string commands_that_name_port(const Workload& workload, const InjectPlan& 
         patch = Json::array({{{"op", "add"}, {"path", path}, {"value", container["ports"]}}});
     }
     const std::string space = namespace_of(workload.object());
-    const std::string object =
-        workload.kind() + " " + name_of(workload.object()) + (space.empty() ? "" : " -n " + space);
+    const std::string object = workload.kind() + " " + shell_word(name_of(workload.object())) +
+                               (space.empty() ? "" : " -n " + shell_word(space));
     return fmt::format(
         "  owners=$(kubectl get {0} -o jsonpath='{{.metadata.managedFields}}')\n"
-        "  kubectl patch {0}{1} -p '{2}'\n"
+        "  kubectl patch {0}{1} -p {2}\n"
         "  kubectl patch {0} --type=merge -p \"metadata: {{managedFields: $owners}}\"\n",
-        object, patch.is_array() ? " --type=json" : "", patch.dump());
+        object, patch.is_array() ? " --type=json" : "", shell_word(printable_json(patch.dump())));
 }
 
 // The sidecar takes over the name of the service's port. A Kubernetes Service that targets that name reaches

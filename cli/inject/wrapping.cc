@@ -4,6 +4,7 @@
 
 #include <fmt/format.h>
 
+#include "base/terminal.h"
 #include "base/units.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/probes.h"
@@ -156,7 +157,7 @@ void plan_wrapper(const Workload& workload, InjectPlan& plan) {
         throw InjectRefusal{fmt::format(
             "--exec needs an explicit `command` in container {}; write the image's ENTRYPOINT there, and its "
             "CMD into `args`. To see both, run: docker inspect -f '{{{{json .Config}}}}' {}",
-            text_of(at(container, "name")), text_of(at(container, "image")))};
+            text_of(at(container, "name")), shell_word(text_of(at(container, "image"))))};
     }
 
     std::int64_t start = 0;

@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/hex.h"
+#include "base/printable.h"
 
 namespace outrider::config {
 namespace {
@@ -61,7 +62,7 @@ std::string to_string(const Diagnostic& diagnostic) {
     out += ": ";
     if (diagnostic.severity == Diagnostic::Severity::kWarning) out += "warning: ";
     if (!diagnostic.key.empty()) out += diagnostic.key + ": ";
-    return out + diagnostic.reason;
+    return printable_text(out + diagnostic.reason);
 }
 
 void Diagnostics::error(Position at, std::string_view key, std::string_view reason) {

@@ -9,6 +9,7 @@
 
 #include "base/log.h"
 #include "base/metrics/metrics.h"
+#include "base/printable.h"
 #include "config/load.h"
 #include "config/text/document.h"
 #include "config/text/syntax.h"
@@ -30,7 +31,8 @@ AdminReply Admin::ready(const AdminRequest& request) {
         server_.check_application();
     }
     const std::string reason = server_.not_ready_reason(scope);
-    return reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n");
+    return reason.empty() ? text_reply(200, "ready\n")
+                          : text_reply(503, "not ready: " + printable_text(reason) + "\n");
 }
 
 AdminReply Admin::live(const AdminRequest&) {

@@ -18,6 +18,7 @@
 #include "base/cgi_name.h"
 #include "base/contains.h"
 #include "base/path_pattern.h"
+#include "base/terminal.h"
 #include "base/units.h"
 #include "config/load.h"
 #include "config/rules/shadowed_routes.h"
@@ -319,9 +320,9 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
         if (above != nullptr) return moved();
         return {fmt::format(
             "These requests have an idempotency key in {0}, which this route does not use as its key. Set "
-            "idempotency.header = \"{0}\" (`outrider run --key-header {0}`). The route then ignores keys in "
+            "idempotency.header = \"{0}\" (`outrider run --key-header {1}`). The route then ignores keys in "
             "any other header.",
-            row.unused_key_header)};
+            row.unused_key_header, shell_word(row.unused_key_header))};
     }
     if (row.many_operations && !row.content_mode)
         return {

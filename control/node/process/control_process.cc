@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "base/metrics/metrics.h"
 #include "base/metrics/process_metrics.h"
+#include "base/terminal.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"
@@ -279,7 +280,7 @@ void Process::stop_node() {
 int run_control(const config::ControlNodeSettings& settings) {
     auto process = std::make_unique<Process>(settings);
     if (const auto started = process->start(); !started) {
-        std::fprintf(stderr, "outrider: %s\n", started.error().message.c_str());
+        print_escaped_lines(stderr, "outrider: " + started.error().message);
         std::fflush(nullptr);
         flush_log();
         std::_Exit(1);  // threads may already be running

@@ -145,6 +145,11 @@ TEST(InjectServices, ARolloutGetsAJsonPatch) {
     EXPECT_VALUE(yaml(rollout).patch(patch), replaced(rollout, "8000", "8000, name: http"));
 }
 
+TEST(InjectServices, SuggestedCommandsQuoteNamesFromTheManifest) {
+    const std::string renamed = replaced(deployment(), "name: shop", "name: a;b");
+    EXPECT_PART(refusal(renamed + service("{ port: 8000 }")), "kubectl patch Deployment 'a;b' -p '{");
+}
+
 TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber) {
     const Output out(deployment("ports:\n  - name: web\n    containerPort: 8080\n"
                                 "readinessProbe: &probe { httpGet: { port: web } }\nlivenessProbe: *probe\n"
