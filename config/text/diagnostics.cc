@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/hex.h"
+#include "base/printable.h"
 
 namespace outrider::config {
 namespace {
@@ -61,7 +62,7 @@ std::string to_string(const Diagnostic& diagnostic) {
     out += ": ";
     if (diagnostic.severity == Diagnostic::Severity::kWarning) out += "warning: ";
     if (!diagnostic.key.empty()) out += diagnostic.key + ": ";
-    return out + diagnostic.reason;
+    return printable_text(out + diagnostic.reason);
 }
 
 void Diagnostics::error(Position at, std::string_view key, std::string_view reason) {
@@ -81,6 +82,16 @@ void Diagnostics::lost_safety_check(std::string_view key, std::string_view reaso
                                     std::string_view safety_check) {
     error(key, reason);
     if (!overflowed_) list_.back().safety_check = safety_check;
+}
+
+void Diagnostics::hazard(std::string_view key, std::string_view reason) {
+    if (tolerated_ == nullptr) {
+        error(key, reason);
+    } else if (tolerated_->size() < kDiagnosticsMax) {
+        Diagnostics alone(file_);
+        alone.error(position_of(key), key, reason);
+        tolerated_->push_back(alone.take().front());
+    }
 }
 
 void Diagnostics::add(Diagnostic::Severity severity, Position at, std::string_view key,

@@ -104,7 +104,8 @@ def configuration(rng, sidecar, ports, stores):
                 target = {"ranges": {"key": "path:1", "from": {"": low, rng.choice("opq"): high}}}
             routes += toml_table("[[route]]",
                                  {"name": path[1:] + ("" if place == "inbound" else "-2"), "listener": place,
-                                  "match": {"path_prefix": path}, **target, **keys})
+                                  "match": {"path" if "batch" in keys else "path_prefix": path},
+                                  **target, **keys})
     named = [name for name in CLUSTERS if f'"{name}"' in routes]
     return text + routes + "".join(some_cluster(rng, name, ports) for name in named) + stores
 
@@ -315,7 +316,7 @@ def storm(seconds, seed, clients=8, workers=2):
         ports = [upstream.port for upstream in upstreams] + [free_port()]
         calm = toml_table("[[route]]",
                           {"name": "calm", "listener": "inbound", "respond": {"body": "x"}}) + stores
-        sidecar = Sidecar("", workers=workers, listeners="", drain={"timeout": "1s"})
+        sidecar = Sidecar("", workers=workers, listeners="", drain={"timeout": "1s"}, log={"queries": True})
         sidecar.listeners = lambda own: listener(own.port)
         sidecar.body = calm
         sidecar.start()

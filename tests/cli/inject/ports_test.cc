@@ -74,8 +74,10 @@ TEST(InjectPorts, TlsIsRefusedAndH2cIsKept) {
     for (const char* container :
          {"ports: [{ containerPort: 443 }]", "readinessProbe: { httpGet: { port: 81, scheme: HTTPS } }"})
         EXPECT_NE(refusal(deployment(container)).find("appears to use TLS"), std::string::npos);
-    EXPECT_EQ(upstream_port(with_upstream(deployment("ports: [{ containerPort: 443 }]"), "localhost:443")),
-              443);
+    EXPECT_EQ(upstream_port(with_upstream(deployment("ports: [{ containerPort: 8443 }]"), "localhost:8443")),
+              8443);
+    EXPECT_PART(refusal(with_upstream(deployment("ports: [{ containerPort: 443 }]"), "localhost:443")),
+                "tls = \"off\"");
     const Output h2c(deployment(kNamedPort) + service("{ port: 8000, appProtocol: kubernetes.io/h2c }"));
     EXPECT_EQ(h2c.settings.clusters.at(0).protocol, config::Protocol::kHttp2);
 }
@@ -141,6 +143,11 @@ TEST(InjectServices, ARolloutGetsAJsonPatch) {
     const std::size_t begin = message.find("'[") + 1;
     const Json patch = Json::parse(message.substr(begin, message.find('\'', begin) - begin));
     EXPECT_VALUE(yaml(rollout).patch(patch), replaced(rollout, "8000", "8000, name: http"));
+}
+
+TEST(InjectServices, SuggestedCommandsQuoteNamesFromTheManifest) {
+    const std::string renamed = replaced(deployment(), "name: shop", "name: a;b");
+    EXPECT_PART(refusal(renamed + service("{ port: 8000 }")), "kubectl patch Deployment 'a;b' -p '{");
 }
 
 TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber) {
