@@ -12,6 +12,7 @@
 #include "base/tls/caller.h"
 #include "base/tls/context.h"
 #include "base/tls/preshared_key.h"
+#include "base/tls/secret_failures.h"
 
 namespace outrider::tls {
 namespace {
@@ -110,11 +111,6 @@ constexpr const char* kNoCertificate = "this process has no usable certificate";
 constexpr const char* kCertificateInsteadOfSecret =
     "the server presented a certificate instead of accepting the secret. If the control plane requires "
     "certificates, set tls = \"mutual\" in [control] (for `outrider ctl`, pass --cacert, --cert and --key)";
-
-constexpr const char* kPlainTextInsteadOfSecret =
-    "the server responded in plain text to a TLS handshake. Upgrade the control plane and give it the same "
-    "secret. To connect in plain text instead, for example to etcd or through an HTTP load balancer, set "
-    "tls = \"off\" in [control] (for `outrider ctl`, pass --tls off)";
 
 }  // namespace
 

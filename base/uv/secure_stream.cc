@@ -5,6 +5,7 @@
 
 #include "base/log.h"
 #include "base/tls/options.h"
+#include "base/tls/secret_failures.h"
 #include "base/uv/proxy_protocol.h"
 
 namespace outrider::uv {
@@ -139,7 +140,7 @@ int TcpStream::Secure::on_end(int error) {
     if (handshaking()) {
         const char* reason =
             "the server closed the connection during the handshake; it may expect plain text";
-        if (options_.mode == tls::Mode::kSecret) reason = tls::kClosedBeforeSecret;
+        if (options_.mode == tls::Mode::kSecret) reason = tls::kClosedInsteadOfSecret;
         if (end_ == tls::End::kServer) reason = "the client closed the connection during the handshake";
         abort_handshake({tls::FailureKind::kClosed, reason});
     }

@@ -14,6 +14,7 @@
 #include "cli/ctl/run.h"
 #include "config/load_control.h"
 #include "config/text/syntax.h"
+#include "control/client/plain_text_advice.h"
 #include "control/client/wire.h"
 #include "control/node/storage/backup.h"
 
@@ -179,17 +180,22 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
     std::string problems;
     bool unavailable = false;
     bool refused = false;
-    for (const std::string& endpoint : save.endpoints) {
+    client::PlainTextAdvice advice(save.endpoints.size());
+    for (std::size_t i = 0; i < save.endpoints.size(); ++i) {
+        const std::string& endpoint = save.endpoints[i];
         const Download outcome = download(endpoint, name, save);
         if (!outcome.local_problem.empty()) return Error{outcome.local_problem};
         if (outcome.endpoint_problem.empty()) return {};
         problems += (problems.empty() ? "" : "; ") + endpoint + ": " + outcome.endpoint_problem;
+        advice.on_failure(i, outcome.endpoint_problem);
         if (outcome.refusal_status == 503) {
             unavailable = true;
         } else if (outcome.refusal_status != 0) {
             refused = true;
         }
     }
+
+    if (advice.due()) return Error{problems + ". " + client::kPlainTextAdvice};
 
     // Suggest --data and --stale only if the control plane is unavailable. A node that refuses for another
     // reason, such as a missing secret, may belong to a healthy control plane.

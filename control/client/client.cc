@@ -92,6 +92,7 @@ Client::Client(uv::Loop& loop, ClientOptions options)
       picker_(options_.endpoints.size(), options_.backoff,
               options_.seed != 0 ? options_.seed : uv::random_seed()),
       choice_(options_.endpoints.size()),
+      advice_(options_.endpoints.size()),
       resolver_(loop.raw()) {
     for (const std::string& text : options_.endpoints) {
         auto split = split_endpoint(text);
@@ -219,6 +220,13 @@ tls::Options Client::tls_for(std::size_t endpoint, const KeyCursor& key) const {
     return out;
 }
 
+void Client::note_failure(std::size_t endpoint, std::string_view reason) {
+    const bool was_due = advice_.due();
+    advice_.on_failure(endpoint, reason, endpoints_[endpoint].ips.size());
+    if (advice_.due() && !was_due)
+        log_warning("{}: {}. {}", endpoints_[endpoint].text, reason, kPlainTextAdvice);
+}
+
 void Client::find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found) {
     Endpoint& at = endpoints_[endpoint];
     if (auto literal = uv::SocketAddress::parse(at.host, at.port)) {
@@ -250,6 +258,7 @@ void Client::look_up(std::size_t endpoint, std::function<void(Result<uv::SocketA
 void Client::on_pipeline_open(Pipeline& pipeline) {
     Endpoint::LaneState& state = endpoints_[pipeline.endpoint].lanes[pipeline.lane];
     state.key.restart();
+    note_tls();
     for (const CallId id : std::exchange(state.waiting, {})) {
         const auto found = calls_.find(id);
         if (found != calls_.end() && found->second->waits_for(pipeline.endpoint))
@@ -269,6 +278,9 @@ void Client::on_pipeline_gone(Pipeline& pipeline, bool at_fault) {
     state.pipeline = nullptr;
     const bool offered_key = options_.tls.mode == tls::Mode::kSecret && !pipeline.connected();
     const tls::Failure failure = offered_key ? pipeline.tls_failure() : tls::Failure{};
+    if (failure.kind == tls::FailureKind::kAlert || failure.kind == tls::FailureKind::kCertificate)
+        note_tls();
+    note_failure(endpoint, failure.reason);
     if (failure.kind == tls::FailureKind::kAlert && state.key.advance(options_.tls.keys.size())) {
         connect(endpoint, lane, pipeline.dialed);
         return;

@@ -48,6 +48,7 @@
 #include "control/client/endpoint_picker.h"
 #include "control/client/key_cursor.h"
 #include "control/client/pipeline.h"
+#include "control/client/plain_text_advice.h"
 #include "control/client/wire.h"
 
 namespace outrider::client {
@@ -230,6 +231,10 @@ class Client final : private PipelineOwner {
     // offer the pre-shared key that `key` selects, if any.
     tls::Options tls_for(std::size_t endpoint, const KeyCursor& key) const;
 
+    // These two report how a connection went, for the advice to use plain text (plain_text_advice.h).
+    void note_tls() { advice_.on_tls(); }
+    void note_failure(std::size_t endpoint, std::string_view reason);
+
     // Returns a cursor at the pre-shared key that this endpoint most likely accepts.
     KeyCursor first_key(std::size_t endpoint) const {
         return KeyCursor(endpoints_[endpoint].lanes[0].key.index());
@@ -325,6 +330,7 @@ class Client final : private PipelineOwner {
     std::vector<Endpoint> endpoints_;
     EndpointPicker picker_;
     ClusterChoice choice_;
+    PlainTextAdvice advice_;
     uv::Resolver resolver_;
     std::list<Lookup> lookups_;  // bounded by the resolver
 

@@ -200,6 +200,7 @@ void Client::PendingCall::end_failed() {
     }
     if (options_.endpoint == kAnyEndpoint && client_.choice_.ids_differ())
         reply.reason += " (the endpoints belong to different control planes; run `outrider ctl status`)";
+    if (client_.advice_.due()) reply.reason.append(". ").append(kPlainTextAdvice);
     client_.finish(*this, std::move(reply));
 }
 

@@ -173,6 +173,7 @@ void Watch::on_stream_end(const http::FetchResult& result, const uv::SocketAddre
     const tls::Options& tls = client_.options().tls;
     if (tls.mode == tls::Mode::kSecret && result.failure &&
         result.failure->connection.error == http::ClientError::kTlsAlert) {
+        client_.note_tls();
         if (key_.advance(tls.keys.size())) {
             connect(address);
         } else {
@@ -181,6 +182,7 @@ void Watch::on_stream_end(const http::FetchResult& result, const uv::SocketAddre
         return;
     }
     if (result.failure) {
+        client_.note_failure(endpoint_, result.failure->reason);
         on_stream_closed(result.failure->reason);
         return;
     }
@@ -207,6 +209,7 @@ void Watch::on_stream_closed(const std::string& reason, bool secret_refused) {
 }
 
 void Watch::on_stream_line(std::string_view text) {
+    client_.note_tls();
     v3::WatchLine line;
     if (!from_json(text, line) || (!line.has_result() && !line.has_error())) {
         // An Outrider node ends a stream with an error in the same format as for a unary call.

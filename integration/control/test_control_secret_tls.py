@@ -212,6 +212,42 @@ def test_clients_never_fall_back_to_plain_text(tmp_path):
         assert not relay.saw("POST") and not relay.saw(TOKEN)
 
 
+def advises_plain_text(said):
+    return 'tls = "off"' in said or "--tls off" in said
+
+
+@pytest.mark.parametrize("other", ["has the secret", "has another secret", "is down"])
+def test_one_plain_text_endpoint_causes_no_advice_to_turn_tls_off(node, tmp_path, other):
+    secret = UNKNOWN if other == "has another secret" else CONTROL_SECRET
+    with one_node() as plain:
+        ports = plain.port, free_port() if other == "is down" else node.port
+        for line in "status", "kv put a b", f"snapshot save {tmp_path}/backup":
+            done = ctl(ports, "--timeout", "500ms", *line.split(), secret=secret)
+            assert "responded in plain text" in done.stderr, done
+            assert not advises_plain_text(done.stdout + done.stderr), done
+        with sidecar_at(*ports, secret=secret) as sidecar:
+            sidecar.wait_for_log("responded in plain text")
+            assert not advises_plain_text(sidecar.log(None) + sidecar.admin("/overview").body.decode())
+
+
+def test_an_endpoint_that_once_used_tls_causes_no_advice_to_turn_it_off():
+    with one_node(secret=CONTROL_SECRET) as one, sidecar_at(one.port) as sidecar:
+        await_registration(sidecar)
+        one.kill()
+        del one.settings["secret"]
+        one.start()
+        sidecar.wait_for_log("responded in plain text")
+        assert not advises_plain_text(sidecar.log(None) + sidecar.admin("/overview").body.decode())
+
+
+def test_clients_advise_plain_text_if_every_endpoint_uses_it():
+    with one_node() as first, one_node() as second:
+        done = ctl([first.port, second.port], "--timeout", "1s", "kv", "get", "a")
+        assert done.returncode == 1 and "--tls off" in done.stderr.splitlines()[-1], done
+        with sidecar_at(first.port, second.port) as sidecar:
+            sidecar.wait_for_log('set tls = "off" in [control]')
+
+
 @pytest.mark.needs("etcd")
 def test_etcd_requires_tls_off():
     with EtcdCluster(1) as etcd:
