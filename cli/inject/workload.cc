@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/contains.h"
+#include "base/printable.h"
 #include "cli/inject/control.h"
 
 namespace outrider::cli {
@@ -34,7 +35,7 @@ std::string name_of(const Json& object) {
 }
 
 std::string title_of(const Json& object) {
-    return text_of(at(object, "kind")) + "/" + name_of(object);
+    return printable_text(text_of(at(object, "kind")) + "/" + name_of(object));
 }
 
 bool is_workload(const Json& object) {

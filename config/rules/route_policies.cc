@@ -103,7 +103,7 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
     const auto& methods = match.methods;
     if (!methods.empty() && !contains(methods, "POST")) {
         table.error_here("batches POST requests, and match.methods does not list POST");
-    } else if ((match.path.empty() || count_ids(match.path) != 0) && !settings.path.empty()) {
+    } else if (count_ids(match.path) != 0 && !settings.path.empty()) {
         route.warning("batch",
                       "all calls go to batch.path, so the upstream does not see the path of each request; "
                       "give the route an exact match.path");

@@ -117,7 +117,7 @@ void describe(FieldVisitor& v, BatchSettings& s) {
             {.unset = "the request's path",
              .values = "a path",
              .doc = "The path of your service's bulk endpoint, which receives batched calls as POST "
-                    "requests. `rewrite.prefix` does not apply to it."});
+                    "requests. `rewrite.prefix` does not apply to it. Requires `match.path`."});
     v.list("queries", s.queries, parse_any_text, {1, 256},
            {.unset = "any; with `lines`, only requests without a query string",
             .values = "query strings, without the `?`",
