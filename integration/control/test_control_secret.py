@@ -189,7 +189,7 @@ def test_a_peer_needs_the_secret(joins):
 
 
 @pytest.mark.realtime
-def test_a_joining_node_survives_garbage_behind_a_nonce():
+def test_a_joining_node_survives_its_own_handshake_followed_by_garbage():
     with socket.create_server(("127.0.0.1", 0)) as untrusted:
         untrusted.settimeout(DEADLINE)
         port = free_port()
@@ -199,8 +199,7 @@ def test_a_joining_node_survives_garbage_behind_a_nonce():
         joiner.start()
         try:
             with untrusted.accept()[0] as call, contextlib.suppress(ConnectionError):
-                frame_with_a_nonce = call.recv(1 << 16)
-                call.sendall(frame_with_a_nonce + b"\xff")
+                call.sendall(call.recv(1 << 16) + b"\xff")
                 call.recv(1 << 16)
                 call.sendall(b"\xff" * 8)
             next_call, _ = untrusted.accept()
@@ -238,43 +237,44 @@ def test_rolling_restarts_enable_and_rotate_the_control_plane_secret():
         assert codes() == {16}
 
 
-class Forger(FarLink):
-    """A relay without the secret. It replaces each frame that `chooses` selects with a forged message saying
-    that the receiver has lost its log."""
-    LOST_LOG = b"\x12\x02\x10\x01"
-
-    def __init__(self, to, chooses):
-        self.chooses, self.forged = chooses, 0
-        self.checksum = ctypes.CDLL("libxxhash.so.0").XXH3_64bits
-        super().__init__(to, round_trip=0, rate=0)
-
-    def _carry(self, source, sink):
-        with contextlib.suppress(OSError), source.makefile("rb") as stream:
-            while header := stream.read(8):
-                payload = stream.read(int.from_bytes(header[:4], "little"))
-                if self.chooses(payload):
-                    payload += self.LOST_LOG
-                    self.forged += 1
-                checksum = self.checksum(payload, ctypes.c_size_t(len(payload)))
-                sink.sendall(struct.pack("<Ii", len(payload), checksum) + payload)
-            sink.shutdown(socket.SHUT_WR)
+def peer_frame(payload):
+    checksum = ctypes.CDLL("libxxhash.so.0").XXH3_64bits(payload, ctypes.c_size_t(len(payload)))
+    return struct.pack("<Ii", len(payload), checksum) + payload
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("target, kind", [pytest.param(0, b"\x12", id="a reflected refusal"),
-                                          pytest.param(1, b"\x1a", id="a ping after the handshake")])
-def test_attacker_at_a_peer_address_cannot_stop_a_node(target, kind):
-    control_plane = ControlPlane(2, secret=CONTROL_SECRET)
-    with Forger(control_plane.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as untrusted:
-        # List a dead address for the first node, so that the second node cannot connect to it. Every
-        # connection then starts at the first node and passes through the forger.
-        control_plane.peers.update({"core-0": f"127.0.0.1:{free_port()}",
-                                    "core-1": f"127.0.0.1:{untrusted.port}"})
-        try:
-            for one in control_plane.nodes:
-                one.start()
-            wait_until(lambda: untrusted.forged >= 4 or len(control_plane.alive()) < 2, DEADLINE,
-                       "forged frames")
-            assert control_plane.alive() == control_plane.nodes
-        finally:
-            control_plane.stop()
+@contextlib.contextmanager
+def node_whose_peer_is_at(port, own_port, **settings):
+    peers = {"core-0": f"127.0.0.1:{own_port}", "core-1": f"127.0.0.1:{port}"}
+    with ControlNode("core-0", free_port(), own_port, peers, secret=CONTROL_SECRET, **settings) as one:
+        yield one
+
+
+@pytest.mark.parametrize("allow_anonymous", [False, True])
+def test_a_plain_text_server_at_a_peer_address_gets_no_frame_and_cannot_stop_a_node(allow_anonymous):
+    lost_log = peer_frame(b"\x12\x02\x10\x01")
+    with socket.create_server(("127.0.0.1", 0)) as server, \
+         node_whose_peer_is_at(server.getsockname()[1], free_port(), allow_anonymous=allow_anonymous) as one:
+        server.settimeout(DEADLINE)
+        for _ in range(2):
+            with server.accept()[0] as call:
+                call.settimeout(DEADLINE)
+                assert call.recv(1 << 16).startswith(b"\x16\x03"), "the node dialed in plain text"
+                call.sendall(lost_log)
+        assert one.alive()
+
+
+def test_a_node_rejects_its_own_reflected_handshake():
+    own_port = free_port()
+    with FarLink(own_port, round_trip=0, rate=float("inf")) as mirror, \
+         node_whose_peer_is_at(mirror.port, own_port) as one:
+        one.wait_for_log("has the same id as core-0")
+        assert one.metric("outrider_control_peers_connected") == 0
+
+
+def test_a_node_says_how_to_upgrade_a_peer_of_an_older_release():
+    hello_with_a_nonce = peer_frame(b"\x0a\x02\x08\x01" + b"\xa2\x01\x10" + b"n" * 16)
+    with node_whose_peer_is_at(free_port(), free_port()) as one, \
+         socket.create_connection(("127.0.0.1", one.peer_port), DEADLINE) as older:
+        older.sendall(hello_with_a_nonce)
+        assert older.recv(1 << 16) == b""
+        one.wait_for_log("then restart all nodes together")

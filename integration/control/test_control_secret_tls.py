@@ -1,4 +1,4 @@
-"""Sidecars and `outrider ctl` encrypt control-plane traffic with a key that they derive from the secret."""
+"""Nodes, sidecars and `outrider ctl` encrypt control-plane traffic with keys derived from the secret."""
 import contextlib
 import hmac
 import itertools
@@ -126,6 +126,52 @@ def test_an_eavesdropper_sees_no_token_and_no_data(node, tmp_path):
         assert sidecar.json("/config")["control"]["tls"] == "secret"
         assert {stream[:2] == b"\x16\x03" for stream in relay.streams if len(stream) > 1} == {True}
         assert not any(map(relay.saw, ("HTTP/1.1", TOKEN, derived(CONTROL_SECRET, b"key"))))
+
+
+@pytest.mark.parametrize("first, second", [
+    pytest.param({}, {}, id="one secret"),
+    pytest.param({"secret": [UNKNOWN, CONTROL_SECRET]}, {"secret": [NEW, CONTROL_SECRET]}, id="lists",
+                 marks=pytest.mark.slow),
+    pytest.param({"allow_anonymous": True}, {"allow_anonymous": True}, id="anonymous",
+                 marks=pytest.mark.slow),
+    pytest.param({"tls": "optional"}, {}, id="one certificate", marks=pytest.mark.slow),
+    pytest.param({"tls": "mutual"}, {"tls": "mutual"}, id="certificates", marks=pytest.mark.slow)])
+def test_an_eavesdropper_between_nodes_sees_no_data(first, second):
+    control_plane = ControlPlane(2, TlsNode, tls="off", secret=CONTROL_SECRET, election_timeout="500ms")
+    value = "a stored password " * 10_000
+    with contextlib.ExitStack() as stack:
+        relays = [stack.enter_context(Eavesdropper(one.peer_port)) for one in control_plane.nodes]
+        for one, relay, settings in zip(control_plane.nodes, relays, (first, second)):
+            control_plane.peers[one.node_name] = f"127.0.0.1:{relay.port}"
+            one.settings.update(settings)
+        stack.callback(control_plane.stop)
+        control_plane.start().nodes[0].put("a", value)
+        assert control_plane.nodes[1].range("a") == {"a": value}
+        assert sum(len(stream) for relay in relays for stream in relay.streams) > len(value)
+        # The handshake between nodes carries their API addresses.
+        for words in "a stored password", *control_plane.endpoints.split(","):
+            assert not any(relay.saw(words) for relay in relays), words
+
+
+def test_nodes_with_certificates_still_need_a_common_secret():
+    control_plane = ControlPlane(2, TlsNode, tls="mutual", secret=CONTROL_SECRET)
+    control_plane.nodes[1].settings["secret"] = UNKNOWN
+    with control_plane.nodes[0] as first, control_plane.nodes[1] as second:
+        for one in first, second:
+            one.wait_for_log("give both a common control.secret")
+            assert "is connected" not in one.log(None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["off", "optional", "mutual"])
+def test_a_node_joins_with_one_secret_of_its_list(mode):
+    with one_node(TlsNode, tls=mode, secret=CONTROL_SECRET) as one:
+        one.put("a", "b")
+        address = f"127.0.0.1:{(port := free_port())}"
+        one.call("/cluster/member/add", {"peerURLs": [address], "isLearner": True})
+        with TlsNode("core-1", free_port(), port, {**one.settings["peers"], "core-1": address}, join=True,
+                     tls=mode, secret=[NEW, CONTROL_SECRET]):
+            wait_until(lambda: one.metric("outrider_control_peers_connected") == 1, what="the new node")
 
 
 def test_tls_off_uses_plain_text(node):

@@ -1,4 +1,4 @@
-"""Upgrades replicas, a fleet, a group and a control plane, one process after the other.
+"""Upgrades replicas, a fleet, a group and a control plane.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release. `.ci/release upgrade` builds that program.
 Files and commands that both releases read use the spellings of 0.9.
@@ -21,11 +21,12 @@ import yaml
 from harness import free_port, not_applicable, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.control.coordination import OutriderCluster
+from harness.control.coordination import OutriderCluster, b64
 from harness.control.gossip_group import KEY, Member, agree, running
 from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.control.rolling import RollingRestarts
 from harness.control.service import Service, SigningKey, says
+from harness.control.tls_node import TlsNode
 from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE
 from harness.leadership.ledger_group import Group, ctl, settle
@@ -211,8 +212,49 @@ def test_gossip_works_across_releases_with_a_trailing_newline_in_the_key():
         agree([start(old), start(Member("new", [old], keys=[KEY + "\n"]))])
 
 
-def test_control_plane_with_a_secret_stays_connected_during_an_upgrade():
-    control_plane = ControlPlane(secret=CONTROL_SECRET)
+@pytest.mark.parametrize("mode", ["off", "mutual"])
+def test_nodes_with_a_secret_keep_their_data_when_they_restart_together(mode):
+    def contents(node):
+        return node.call("/kv/range", {"key": b64("a"), "range_end": b64("z")})["kvs"]
+
+    def restart(nodes, program):
+        for node in nodes:
+            node.stop_keeping_data()
+            node.program = program
+        for node in nodes:
+            node.start()
+
+    control_plane = ControlPlane(3, TlsNode, tls=mode, secret=CONTROL_SECRET, snapshot_entries=100)
+    first, *others = control_plane.nodes
+    for node in control_plane.nodes:
+        node.program = PREVIOUS
+    try:
+        leader = control_plane.start().leader()
+        leader.put("leased", "1", lease=leader.call("/lease/grant", {"TTL": 600})["ID"])
+        for number in range(150):
+            leader.put(f"key-{number % 120}", str(number))
+        wait_until(lambda: list(leader.data.rglob("*.snap")), what="a snapshot")
+        stored = contents(leader)
+        assert len(stored) == 121
+
+        # A rolling update stalls at its first node, which says what to do.
+        restart([first], PROGRAM)
+        first.wait_for_log("then restart all nodes together")
+        assert first.get("/ready")[0] == 503 and contents(control_plane.leader(others)) == stored
+
+        for program in PROGRAM, PREVIOUS:
+            restart(control_plane.nodes, program)
+            control_plane.leader()
+            assert all(contents(node) == stored for node in control_plane.nodes)
+            first.put("written by", str(program))
+            stored = contents(first)
+    finally:
+        control_plane.stop()
+
+
+@pytest.mark.parametrize("mode", ["off", "mutual"])
+def test_nodes_without_a_secret_stay_connected_during_a_rolling_upgrade(mode):
+    control_plane = ControlPlane(3, TlsNode, tls=mode)
     for node in control_plane.nodes:
         node.program = PREVIOUS
     try:
@@ -230,12 +272,12 @@ def test_control_plane_with_a_secret_stays_connected_during_an_upgrade():
 
 def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_last():
     with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}, PREVIOUS) as system:
-        system.restart_nodes()
+        system.restart_nodes_together()
         system.restart_sidecars()
         system.switch_ctl(CONTROL_SECRET)
 
         system.restart_sidecars(PREVIOUS)
-        system.restart_nodes(PREVIOUS)
+        system.restart_nodes_together(PREVIOUS)
 
 
 @pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)

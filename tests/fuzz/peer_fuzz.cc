@@ -15,7 +15,7 @@
 #include "control/node/environment/frame.h"
 #include "control/node/environment/known_logs.h"
 #include "control/node/environment/wire.h"
-#include "control/node/peers/peer_proof.h"
+#include "control/node/peers/peer_tls.h"
 
 namespace {
 using namespace outrider;
@@ -40,26 +40,19 @@ std::vector<std::string> read(std::string_view bytes, std::size_t piece, std::st
     return out;
 }
 
-PeerProof acceptor_after_handshake() {
-    PeerProof dialler({"secret"}, /*allow_anonymous=*/false, /*dials=*/true);
-    PeerProof acceptor({"secret"}, /*allow_anonymous=*/false, /*dials=*/false);
-    for (PeerProof* sender : {&dialler, &acceptor, &dialler}) {
-        control::node::Frame frame;
-        sender->sign(frame);
-        (sender == &dialler ? acceptor : dialler).check(frame);
-    }
-    return acceptor;
+PeerTls node_with_secret() {
+    config::ControlSettings settings;
+    settings.secrets = {"secret"};
+    return {settings, nullptr};
 }
 
 void use(const std::string& payload) {
-    static PeerProof connected = acceptor_after_handshake();
-    require(!connected.unseal(payload), "no payload passes without the key");
     control::node::Frame frame;
     if (!frame.ParseFromString(payload)) return;
-    static const std::vector<std::string> secrets{"secret"};
-    PeerProof proof(secrets, /*allow_anonymous=*/false, /*dials=*/false);
-    for (int round = 0; round < 2; ++round)
-        require(proof.check(frame) != PeerProof::Step::kAccept, "no frame passes without the secret");
+    static const PeerTls receiver = node_with_secret();
+    for (const auto shown : {PeerTls::Shown::kNothing, PeerTls::Shown::kCertificate})
+        require(receiver.check(frame, shown) != PeerTls::Verdict::kAccept,
+                "no frame passes without the secret");
     if (!frame.has_raft()) return;
     const auto message = from_proto(*frame.mutable_raft(), {1}, {2});
     if (!message) {

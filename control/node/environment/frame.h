@@ -2,7 +2,7 @@
 //
 //    0   4  length of the payload, little-endian, 1 to kPeerFrameBytesMax
 //    4   4  check: the low 32 bits of XXH3_64(payload, seed 0)
-//    8   …  payload: a control.node.Frame (control/proto/node.proto), perhaps with a MAC (peer_proof.h)
+//    8   …  payload: a control.node.Frame (control/proto/node.proto)
 //
 // The check exists because TCP's checksum misses about one damaged segment in ten million, and consensus acts
 // on these bytes. The length is validated before any buffering, so a stray client costs only a few bytes.

@@ -16,7 +16,6 @@
 #include "config/text/syntax.h"
 #include "control/node/environment/frame.h"
 #include "control/node/environment/wire.h"
-#include "control/node/peers/peer_proof.h"
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {
@@ -27,15 +26,20 @@ using namespace std::chrono_literals;
 constexpr Duration kJoinTimeout = 2s;
 constexpr Duration kJoinRetryDelay = 500ms;
 
+struct JoinOutcome {
+    Result<proto::JoinTell> reply = Error{"no response"};
+    bool tls_failed = false;
+};
+
 // Sends one join request to one peer. The object calls `done` and deletes itself when its
 // connection has closed.
 class JoinCall final : public uv::TcpStream {
   public:
-    using Done = std::function<void(const Result<proto::JoinTell>&)>;
-    JoinCall(uv::Loop& loop, const config::ControlSettings& settings, Done done)
+    using Done = std::function<void(const JoinOutcome&)>;
+    JoinCall(uv::Loop& loop, std::string own_address, const PeerTls& peer_tls, Done done)
         : TcpStream(loop),
-          own_address_(config::to_string(settings.peers.at(settings.name))),
-          proof_(settings.secrets, settings.allow_anonymous, /*dials=*/true),
+          own_address_(std::move(own_address)),
+          peer_tls_(peer_tls),
           done_(std::move(done)) {}
 
     void ask(const uv::SocketAddress& peer, const tls::Options& options) {
@@ -44,6 +48,7 @@ class JoinCall final : public uv::TcpStream {
             end(Error{uv::error_text(error)});
             return;
         }
+        offered_key_ = options.mode == tls::Mode::kSecret;
         secure(options);
     }
 
@@ -53,7 +58,7 @@ class JoinCall final : public uv::TcpStream {
     void end(Result<proto::JoinTell> result) {
         if (closing()) return;
         loop().cancel(response_deadline_);
-        result_ = std::move(result);
+        outcome_ = {std::move(result), static_cast<bool>(tls_failure())};
         close();
     }
 
@@ -61,14 +66,11 @@ class JoinCall final : public uv::TcpStream {
 
     void on_connected() override {
         start_reading();
-        send_request();
-    }
 
-    void send_request() {
         proto::Frame frame;
         frame.mutable_join_ask()->set_protocol(kPeerProtocol);
         frame.mutable_join_ask()->set_address(own_address_);
-        proof_.sign(frame);
+        peer_tls_.sign(frame, PeerTls::shown_by(tls_session()));
         std::string bytes;
         append_frame(frame.SerializeAsString(), bytes);
         write_copy(bytes);
@@ -91,10 +93,10 @@ class JoinCall final : public uv::TcpStream {
         proto::Frame frame;
         if (!frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) frame.Clear();
 
-        const PeerProof::Step step = proof_.check(frame);
-        if (step == PeerProof::Step::kAnswerNonce) {
-            send_request();
-        } else if (step == PeerProof::Step::kRefuse || frame.has_reject()) {
+        const PeerTls::Verdict verdict = peer_tls_.check(frame, PeerTls::shown_by(tls_session()));
+        if (verdict == PeerTls::Verdict::kOlderRelease) {
+            end(Error{kPeerIsOlder});
+        } else if (verdict == PeerTls::Verdict::kSecretDiffers || frame.has_reject()) {
             // A peer rejects a join request only if the secrets differ.
             end(Error{kPeerSecretDiffers});
         } else if (frame.has_join_tell()) {
@@ -106,31 +108,32 @@ class JoinCall final : public uv::TcpStream {
 
     void on_eof() override { end(Error{uv::end_text(0)}); }
     void on_error(int error) override {
-        end(Error{tls_failure() ? std::string("TLS: ") + tls_failure().reason : uv::end_text(error)});
+        end(Error{tls_failure() ? peer_failure_text(tls_failure(), offered_key_) : uv::end_text(error)});
     }
     void on_closed() override {
-        done_(*result_);
+        done_(outcome_);
         delete this;
     }
 
     const std::string own_address_;
-    PeerProof proof_;
+    const PeerTls& peer_tls_;
     const Done done_;
     FrameReader reader_;
-    std::optional<Result<proto::JoinTell>> result_;
+    bool offered_key_ = false;
+    JoinOutcome outcome_;
     MemberTimer<&JoinCall::on_deadline> response_deadline_{*this};
 };
 
 // Resolves the peer and runs one JoinCall on a temporary loop. Blocks until the call has ended.
-Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlSettings& settings,
-                            const tls::Options& options) {
+JoinOutcome ask(const config::HostPort& peer, const std::string& own_address, const PeerTls& peer_tls,
+                const tls::Options& options) {
     uv::Loop loop;
     uv::Resolver resolver(loop.raw());
-    Result<proto::JoinTell> result = Error{"no response"};
+    JoinOutcome result;
     const auto begin = [&](const std::string& ip) {
         const auto address = uv::SocketAddress::parse(ip, peer.port);
-        auto* call = new JoinCall(loop, settings, [&](const Result<proto::JoinTell>& reply) {
-            result = reply;
+        auto* call = new JoinCall(loop, own_address, peer_tls, [&](const JoinOutcome& outcome) {
+            result = outcome;
             resolver.close();
             loop.after(1ms, [&] { loop.stop(); });  // libuv frees handles next turn
         });
@@ -146,7 +149,7 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlS
                 begin(addresses->ips.front());
                 return;
             }
-            result = Error{std::get<uv::ResolveError>(found).message};
+            result.reply = Error{std::get<uv::ResolveError>(found).message};
             resolver.close();
             loop.after(1ms, [&] { loop.stop(); });
         });
@@ -172,7 +175,7 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
     while (true) {
         // Read the certificates again on each attempt. They may expire while the node is joining, and the
         // event loop that reloads them is not running yet.
-        PeerTls peer_tls{settings.tls, nullptr, settings.peers};
+        PeerTls peer_tls(settings, /*certificates=*/nullptr);
         if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))
             peer_tls.identity = *identity;
 
@@ -182,8 +185,12 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
         bool data_was_lost = false;
         for (const auto& [name, peer] : settings.peers) {
             if (name == settings.name) continue;
-            Result<proto::JoinTell> reply = ask(peer, settings, peer_tls.to_dial(peer));
-            if (!reply && peer_tls.falls_back()) reply = ask(peer, settings, {});
+            JoinOutcome outcome;
+            for (const tls::Options& way : peer_tls.to_dial(peer)) {
+                outcome = ask(peer, own_address, peer_tls, way);
+                if (!outcome.tls_failed) break;
+            }
+            const Result<proto::JoinTell>& reply = outcome.reply;
 
             std::string problem;
             if (!reply) {

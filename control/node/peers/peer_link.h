@@ -14,7 +14,6 @@
 #include "base/member_timer.h"
 #include "base/uv/tcp_stream.h"
 #include "control/node/environment/frame.h"
-#include "control/node/peers/peer_proof.h"
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {
@@ -82,16 +81,22 @@ class Peers::Link final : public uv::TcpStream {
         if (outgoing_.empty()) owner_.unsent_.push_back(this);
         const std::size_t at = outgoing_.size();
         outgoing_.resize(at + kPeerFrameHeaderBytes);
-        proof_.seal(frame, outgoing_);
+        frame.AppendToString(&outgoing_);
         seal_frame(outgoing_, at);
         if (outgoing_.size() > kLinkFlushBytes) send_queued();
     }
 
-    PeerProof& proof() { return proof_; }
+    PeerTls::Shown shown() const { return PeerTls::shown_by(tls_session()); }
 
-    // Adds the proof of the secret to the frame, and sends it at once.
+    // Enables TLS on an outbound link.
+    void secure_dial(const tls::Options& options) {
+        offered_key_ = options.mode == tls::Mode::kSecret;
+        secure(options);
+    }
+
+    // Adds the proof of the secret to the frame if one is needed, and sends the frame at once.
     void send_handshake(proto::Frame frame) {
-        proof_.sign(frame);
+        owner_.self_.tls.sign(frame, shown());
         queue(frame);
         send_queued();
     }
@@ -158,7 +163,7 @@ class Peers::Link final : public uv::TcpStream {
     }
 
     void on_secured() override {
-        if (owner_.has_node_certificate(*tls_session())) return;
+        if (tls_session()->peer_has_key() || owner_.has_node_certificate(*tls_session())) return;
         end_on_garbage("the certificate of \"" + std::string(caller()) +
                        "\" has neither this node's SPIFFE ID nor a DNS name from control.peers");
     }
@@ -174,17 +179,14 @@ class Peers::Link final : public uv::TcpStream {
         while (!closing()) {
             auto payload = reader_.next();
             if (!payload) {
-                end_on_garbage(looks_like_tls ? "the peer uses TLS, but control.tls is \"off\""
-                                              : payload.error().message);
+                end_on_garbage(
+                    looks_like_tls
+                        ? "the peer uses TLS, but this node has no control.secret, and control.tls is \"off\""
+                        : payload.error().message);
                 return;
             }
             if (!*payload) return;
-            const std::optional<std::string_view> content = proof_.unseal(**payload);
-            if (!content) {
-                end("a frame's MAC is wrong: something between the two nodes is modifying their traffic");
-                return;
-            }
-            if (!handle_frame(*content)) return;
+            if (!handle_frame(**payload)) return;
         }
     }
 
@@ -222,7 +224,7 @@ class Peers::Link final : public uv::TcpStream {
     void on_eof() override { end(uv::end_text(0)); }
 
     void on_error(int error) override {
-        end(tls_failure() ? std::string("TLS: ") + tls_failure().reason : uv::end_text(error));
+        end(tls_failure() ? peer_failure_text(tls_failure(), offered_key_) : uv::end_text(error));
     }
 
     void on_closed() override {
@@ -233,7 +235,7 @@ class Peers::Link final : public uv::TcpStream {
     Peers& owner_;
     raft::NodeId peer_;
     const bool dialled_ = false;
-    PeerProof proof_{owner_.self_.secrets, owner_.self_.allow_anonymous, dialled_};
+    bool offered_key_ = false;
     bool open_ = false;
 
     // The dialling node has accepted the handshake: it sent a frame other than Reject.

@@ -1,52 +1,74 @@
-// Defines how control-plane nodes verify each other's certificates.
+// Defines how control-plane nodes encrypt their connections and authenticate each other.
+//
+// Nodes with a secret and no certificates use TLS with a pre-shared key, as their clients do. The keys differ
+// from those of the clients, so a handshake for one port is useless on the other. A node both offers and
+// accepts its keys, so its handshake can be reflected back to it (RFC 9257 section 8). It then rejects its
+// own Hello. A node with a secret never dials in plain text.
 //
 // Every service has a certificate from the same `ca`, so a valid certificate is not enough. A peer's
 // certificate must also contain this node's SPIFFE ID, or the DNS name of a member. An IP address is not
-// accepted, because pods reuse addresses.
+// accepted, because pods reuse addresses. Two control planes may have the same names, so the handshake's
+// frames also carry a proof of the secret, as a client's request carries a token.
 #pragma once
 
-#include <algorithm>
 #include <map>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/tls/session.h"
-#include "config/settings/settings.h"
+#include "config/settings/control.h"
 #include "config/text/syntax.h"
+#include "control/node/environment/wire.h"
 
 namespace outrider::node {
 
+inline constexpr const char* kPeerSecretDiffers =
+    "the control plane's secret is missing or wrong on one of the two nodes: give both a common "
+    "control.secret";
+
+inline constexpr const char* kPeerIsOlder =
+    "the peer runs Outrider 1.0.0-rc.1 or earlier, which cannot connect to this release. Stop the `outrider "
+    "exec` programs that elect through this control plane, then restart all nodes together with this release "
+    "(docs/guides/control-plane-upgrade.md)";
+
 struct PeerTls {
-    tls::Mode mode = tls::Mode::kOff;  // control.tls
-    std::shared_ptr<const tls::Identity> identity{};
-    std::map<std::string, config::HostPort> peers{};  // control.peers
+    enum class Verdict : std::uint8_t { kAccept, kSecretDiffers, kOlderRelease };
 
-    // Returns true if a failed TLS handshake is retried in plain text, which lets a control plane move to TLS
-    // node by node.
-    bool falls_back() const { return mode == tls::Mode::kOptional; }
+    // Says what a connection's TLS handshake has shown about the peer.
+    enum class Shown : std::uint8_t { kNothing, kKey, kCertificate };
+    static Shown shown_by(const tls::Session* session);
 
-    // Returns the options for inbound connections. Peers need a certificate even where clients need none.
-    tls::Options to_accept() const {
-        return {mode == tls::Mode::kPublic ? tls::Mode::kMutual : mode, identity, tls::Offer::kNone};
-    }
+    // `certificates` may be null if control.tls is off.
+    PeerTls(const config::ControlSettings& settings, std::shared_ptr<const tls::Identity> certificates);
 
-    // Returns the options for a connection to `peer`, which uses mutual TLS unless TLS is off.
-    tls::Options to_dial(const config::HostPort& peer) const {
-        return {.mode = mode == tls::Mode::kOff ? mode : tls::Mode::kMutual,
-                .identity = identity,
-                .offer = tls::Offer::kNone,
-                .server_name = dns_name(peer),
-                .to_member = true};
-    }
+    // Returns the options for inbound connections. They may let plain text pass, which check() then refuses.
+    tls::Options to_accept() const;
+
+    // Returns at least one way to connect to `peer`. The caller tries the next one if TLS fails. There is one
+    // for each secret, because a handshake offers only one key. "optional" tries its certificate first, which
+    // lets a control plane move to certificates node by node.
+    std::vector<tls::Options> to_dial(const config::HostPort& peer) const;
+
+    // Adds the proofs of the secrets to an outgoing handshake frame, if the connection needs them.
+    void sign(proto::Frame& frame, Shown shown) const;
+
+    // Decides whether the sender of a handshake frame knows a common secret, or needs none.
+    Verdict check(const proto::Frame& frame, Shown shown) const;
 
     // Returns the DNS name to look for in the peer's certificate. For an IP address, that is the peer's name
     // in control.peers, or "" if the address is not listed.
-    std::string dns_name(const config::HostPort& peer) const {
-        if (!config::is_ip_literal(peer.host)) return peer.host;
-        const auto it =
-            std::find_if(peers.begin(), peers.end(), [&](const auto& entry) { return entry.second == peer; });
-        return it != peers.end() ? it->first : std::string();
-    }
+    std::string dns_name(const config::HostPort& peer) const;
+
+    tls::Mode mode;  // control.tls
+    std::shared_ptr<const tls::Identity> identity;
+    std::map<std::string, config::HostPort> peers;  // control.peers
+    std::vector<std::string> secrets;
+    std::vector<tls::PresharedKey> keys;
+    bool allow_anonymous;
 };
+
+// Explains why TLS with a peer failed, and what to do about it.
+std::string peer_failure_text(tls::Failure failure, bool offered_key);
 
 }  // namespace outrider::node

@@ -134,9 +134,7 @@ void Peers::connect(Peer& peer, const std::string& ip) {
         return;
     }
 
-    const bool plain = peer.dial_without_tls;
-    peer.dial_without_tls = false;
-    if (!plain) link->secure(self_.tls.to_dial(peer.address));
+    link->secure_dial(self_.tls.to_dial(peer.address)[peer.way]);
 }
 
 void Peers::dial_failed(raft::NodeId id, const std::string& why) {
@@ -144,6 +142,7 @@ void Peers::dial_failed(raft::NodeId id, const std::string& why) {
     if (peer == nullptr) return;
     note_problem(*peer, why);
     ++peer->failures;
+    peer->way = 0;
     dial_later(*peer, /*at_once=*/false);
     handler_->on_peer_unreachable(id);
 }
@@ -200,11 +199,12 @@ void Peers::on_link_ended(Link& link, const std::string& why) {
     if (known == nullptr) return;
     if (known->dialling == &link) {
         known->dialling = nullptr;
-        // If the TLS handshake failed and plaintext is allowed, dial again at once. Do not report the peer as
+        // If TLS failed and there is another way to connect, dial again at once. Do not report the peer as
         // unreachable, because this node would then start without waiting for the peer's response
         // (bootstrap.h). The peer is running, and may know that this node has lost its log.
-        known->dial_without_tls = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
-        if (known->dial_without_tls) {
+        const bool has_next_way = known->way + 1 < self_.tls.to_dial(known->address).size();
+        if (has_next_way && link.tls_failure() && known->link == nullptr) {
+            ++known->way;
             dial(known->id);
         } else {
             dial_failed(known->id, why);

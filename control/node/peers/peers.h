@@ -69,9 +69,7 @@ class Peers final : public NodePeers {
         std::string name;
         std::string api_address;
         std::uint64_t log_id = 0;
-        PeerTls tls{};
-        std::vector<std::string> secrets{};
-        bool allow_anonymous = false;
+        PeerTls tls;
     };
 
     // listen() will bind the address `at`. `known_logs` is the table that was read from disk. `seed`
@@ -123,8 +121,8 @@ class Peers final : public NodePeers {
 
         bool resolving = false;
 
-        // True if the next attempt uses no TLS (PeerTls::falls_back).
-        bool dial_without_tls = false;
+        // The index into PeerTls::to_dial() of the current or next attempt.
+        std::size_t way = 0;
 
         unsigned failures = 0;
         std::string last_problem;  // last connection failure

@@ -32,18 +32,18 @@ void Peers::send_hello(Link& link) {
 
 // Handles a frame on a link that is not open yet. Returns false if the link has ended.
 bool Peers::on_handshake_frame(Link& link, proto::Frame& frame) {
-    const PeerProof::Step step = link.proof().check(frame);
-    if (step == PeerProof::Step::kRefuse) {
-        reject(link, kPeerSecretDiffers);
-        return false;
-    }
-    if (step == PeerProof::Step::kAnswerNonce) {
-        if (link.dialled()) {
-            send_hello(link);
-        } else {
-            link.send_handshake({});  // carries only the nonce
-        }
-        return true;
+    switch (self_.tls.check(frame, link.shown())) {
+        case PeerTls::Verdict::kAccept:
+            break;
+        case PeerTls::Verdict::kSecretDiffers:
+            reject(link, kPeerSecretDiffers);
+            return false;
+        case PeerTls::Verdict::kOlderRelease:
+            // Send no Reject, because that release would report it as a wrong secret.
+            if (!link.dialled() && refusals_.allows(loop_.now(), kPeerIsOlder))
+                log_warning("rejected a peer: {}", kPeerIsOlder);
+            link.end(kPeerIsOlder);
+            return false;
     }
 
     if (frame.has_reject()) {
@@ -263,6 +263,7 @@ void Peers::open_link(Link& link, const proto::Hello& peer_hello) {
     known.name = peer_hello.name();
     known.api_address = peer_hello.api_address();
     known.failures = 0;
+    known.way = 0;
     known.last_problem.clear();
     known.problems.clear();
     loop_.cancel(known.dial_timer);

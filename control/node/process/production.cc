@@ -22,9 +22,7 @@ std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& set
                      .name = identity.name,
                      .api_address = api_address,
                      .log_id = storage->log_id(),
-                     .tls = {settings.tls, std::move(certificates), settings.peers},
-                     .secrets = settings.secrets,
-                     .allow_anonymous = settings.allow_anonymous};
+                     .tls = PeerTls(settings, std::move(certificates))};
     auto peers =
         std::make_unique<Peers>(loop.uv(), settings.peer_listen, std::move(self),
                                 std::move(storage->found().known_logs), silence_timeout, uv::random_seed());

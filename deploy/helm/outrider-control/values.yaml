@@ -18,7 +18,7 @@ join: false
 # Enable mutual TLS in production (see docs/guides/control-plane-tls.md). Changing these values restarts the nodes
 # one at a time.
 tls:
-  # "optional" or "mutual". If empty, only sidecars and `outrider ctl` use TLS, with the secret as the key.
+  # "optional" or "mutual". If empty, nodes, sidecars and `outrider ctl` use TLS with the secret as the key.
   # Switch a running control plane to "optional" first. Otherwise, the first node to restart stays unready.
   mode: ""
   # A Secret with tls.crt, tls.key and ca.crt, as written by cert-manager. Renewals do not require a restart.

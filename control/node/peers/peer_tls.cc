@@ -1,0 +1,97 @@
+#include "control/node/peers/peer_tls.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/sha256.h"
+#include "base/tls/preshared_key.h"
+
+namespace outrider::node {
+namespace {
+
+// The texts in these two functions are HMAC inputs. Changing one locks out the nodes of other releases.
+std::vector<tls::PresharedKey> peer_keys(const std::vector<std::string>& secrets) {
+    std::vector<std::string> derived;
+    derived.reserve(secrets.size());
+    for (const std::string& secret : secrets)
+        derived.push_back(proofs_of({&secret, 1}, "outrider peer secret"));
+    return tls::preshared_keys(derived);
+}
+
+std::string frame_proofs(const std::vector<std::string>& secrets, proto::Frame frame) {
+    frame.clear_proofs();
+    return proofs_of(secrets, "outrider peer frame " + frame.SerializeAsString());
+}
+
+}  // namespace
+
+PeerTls::PeerTls(const config::ControlSettings& settings, std::shared_ptr<const tls::Identity> certificates)
+    : mode(settings.tls),
+      identity(std::move(certificates)),
+      peers(settings.peers),
+      secrets(settings.secrets),
+      keys(peer_keys(secrets)),
+      allow_anonymous(settings.allow_anonymous) {}
+
+PeerTls::Shown PeerTls::shown_by(const tls::Session* session) {
+    if (session == nullptr) return Shown::kNothing;
+    return session->peer_has_key() ? Shown::kKey : Shown::kCertificate;
+}
+
+tls::Options PeerTls::to_accept() const {
+    // Peers need a certificate even where clients need none.
+    if (!tls::accepts_plain_text(mode))
+        return {.mode = tls::Mode::kMutual, .identity = identity, .offer = tls::Offer::kNone};
+    const bool secret_only = mode == tls::Mode::kOff && !keys.empty();
+    return {.mode = secret_only ? tls::Mode::kSecret : mode,
+            .identity = identity,
+            .offer = tls::Offer::kNone,
+            .keys = keys};
+}
+
+std::vector<tls::Options> PeerTls::to_dial(const config::HostPort& peer) const {
+    std::vector<tls::Options> ways;
+    if (mode != tls::Mode::kOff) {
+        ways.push_back({.mode = tls::Mode::kMutual,
+                        .identity = identity,
+                        .offer = tls::Offer::kNone,
+                        .server_name = dns_name(peer),
+                        .to_member = true});
+    }
+    if (!tls::accepts_plain_text(mode)) return ways;
+
+    for (const tls::PresharedKey& key : keys)
+        ways.push_back({.mode = tls::Mode::kSecret, .offer = tls::Offer::kNone, .keys = {key}});
+    if (keys.empty()) ways.push_back({.mode = tls::Mode::kOff});
+    return ways;
+}
+
+void PeerTls::sign(proto::Frame& frame, Shown shown) const {
+    if (shown == Shown::kCertificate) frame.set_proofs(frame_proofs(secrets, frame));
+}
+
+PeerTls::Verdict PeerTls::check(const proto::Frame& frame, Shown shown) const {
+    if (secrets.empty() || shown == Shown::kKey) return Verdict::kAccept;
+    if (!frame.nonce().empty()) return Verdict::kOlderRelease;
+    const bool proven =
+        shown == Shown::kCertificate && share_a_proof(frame.proofs(), frame_proofs(secrets, frame));
+    return proven || allow_anonymous ? Verdict::kAccept : Verdict::kSecretDiffers;
+}
+
+std::string PeerTls::dns_name(const config::HostPort& peer) const {
+    if (!config::is_ip_literal(peer.host)) return peer.host;
+    const auto it = std::ranges::find_if(peers, [&](const auto& entry) { return entry.second == peer; });
+    return it != peers.end() ? it->first : std::string();
+}
+
+std::string peer_failure_text(tls::Failure failure, bool offered_key) {
+    if (offered_key && failure.kind == tls::FailureKind::kAlert) return kPeerSecretDiffers;
+    if (offered_key && failure.kind == tls::FailureKind::kClosed) {
+        return "the peer closed the connection during the TLS handshake. If it has no secret, give both a "
+               "common control.secret. If it runs Outrider 1.0.0-rc.1 or earlier, restart all nodes together "
+               "with this release (docs/guides/control-plane-upgrade.md)";
+    }
+    return std::string("TLS: ") + failure.reason;
+}
+
+}  // namespace outrider::node

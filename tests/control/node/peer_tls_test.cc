@@ -1,0 +1,100 @@
+#include "control/node/peers/peer_tls.h"
+
+#include <gtest/gtest.h>
+
+#include "base/sha256.h"
+#include "base/tls/preshared_key.h"
+
+namespace outrider::node::peer_tls_test {
+namespace {
+
+using Secrets = std::vector<std::string>;
+using Modes = std::vector<tls::Mode>;
+using Shown = PeerTls::Shown;
+using Verdict = PeerTls::Verdict;
+
+PeerTls node_with(Secrets secrets, tls::Mode mode = tls::Mode::kOff) {
+    config::ControlSettings settings;
+    settings.secrets = std::move(secrets);
+    settings.tls = mode;
+    return {settings, nullptr};
+}
+
+Modes dialed_by(const PeerTls& node) {
+    Modes modes;
+    for (const tls::Options& way : node.to_dial({"core-1", 2380}))
+        modes.push_back(way.mode);
+    return modes;
+}
+
+proto::Frame hello_from(const PeerTls& sender, Shown shown = Shown::kCertificate) {
+    proto::Frame frame;
+    frame.mutable_hello()->set_node_id(7);
+    sender.sign(frame, shown);
+    return frame;
+}
+
+TEST(PeerTls, ANodeWithASecretNeverDialsInPlainText) {
+    using enum tls::Mode;
+    PeerTls node = node_with({"a", "b"});
+    node.allow_anonymous = true;
+    EXPECT_EQ(dialed_by(node), (Modes{kSecret, kSecret}));
+    EXPECT_EQ(dialed_by(node_with({"a"}, kOptional)), (Modes{kMutual, kSecret}));
+    EXPECT_EQ(dialed_by(node_with({}, kOptional)), (Modes{kMutual, kOff}));
+    EXPECT_EQ(dialed_by(node_with({})), Modes{kOff});
+}
+
+TEST(PeerTls, TheSecretDoesNotReplaceARequiredCertificate) {
+    for (const tls::Mode mode : {tls::Mode::kMutual, tls::Mode::kPublic}) {
+        const PeerTls node = node_with({"a"}, mode);
+        EXPECT_EQ(dialed_by(node), Modes{tls::Mode::kMutual});
+        EXPECT_EQ(node.to_accept().mode, tls::Mode::kMutual);
+        EXPECT_TRUE(node.to_accept().keys.empty());
+    }
+}
+
+TEST(PeerTls, ACertificateDoesNotReplaceTheSecret) {
+    const PeerTls node = node_with({"a", "b\n"});
+    EXPECT_EQ(node.check(hello_from(node_with({"c", "b"})), Shown::kCertificate), Verdict::kAccept);
+    EXPECT_EQ(node.check(hello_from(node_with({"c"})), Shown::kCertificate), Verdict::kSecretDiffers);
+    EXPECT_EQ(node.check(hello_from(node_with({})), Shown::kCertificate), Verdict::kSecretDiffers);
+
+    proto::Frame changed = hello_from(node);
+    changed.mutable_hello()->set_node_id(8);
+    EXPECT_EQ(node.check(changed, Shown::kCertificate), Verdict::kSecretDiffers);
+}
+
+TEST(PeerTls, PlainTextCarriesNoProofAndPassesOnlyWithAllowAnonymous) {
+    PeerTls node = node_with({"a"});
+    EXPECT_EQ(hello_from(node, Shown::kNothing).proofs(), "");
+    EXPECT_EQ(node.check(hello_from(node), Shown::kNothing), Verdict::kSecretDiffers);
+    node.allow_anonymous = true;
+    EXPECT_EQ(node.check(hello_from(node_with({})), Shown::kNothing), Verdict::kAccept);
+}
+
+TEST(PeerTls, ANonceRevealsAnOlderRelease) {
+    proto::Frame frame = hello_from(node_with({}));
+    frame.set_nonce(std::string(16, 'n'));
+    for (const Shown shown : {Shown::kNothing, Shown::kCertificate})
+        EXPECT_EQ(node_with({"a"}).check(frame, shown), Verdict::kOlderRelease);
+}
+
+// Nodes of other releases derive the same keys and proofs.
+TEST(PeerTls, HasFixedInputs) {
+    const Secrets secrets{"secret"};
+    const PeerTls node = node_with(secrets);
+    EXPECT_EQ(node.to_accept().keys,
+              tls::preshared_keys(Secrets{proofs_of(secrets, "outrider peer secret")}));
+    EXPECT_EQ(hello_from(node).proofs(), proofs_of(secrets, "outrider peer frame \x0a\x02\x18\x07"));
+}
+
+// Clients of other releases derive the same TLS key from the control plane's secret.
+TEST(PresharedKeys, HaveFixedInputs) {
+    const std::vector<std::string> secrets{"secret"};
+    const tls::PresharedKey key = tls::preshared_keys(secrets).at(0);
+    EXPECT_EQ(key.identity, "outrider-" + proofs_of(secrets, "outrider tls identity"));
+    EXPECT_EQ(key.key, hmac_sha256("secret", "outrider tls key"));
+}
+
+}  // namespace
+}  // namespace outrider::node::peer_tls_test
