@@ -89,12 +89,6 @@ struct Files {
 // response bodies, so it is part of the protocol.
 inline constexpr const char* kPlainTextRefusal = "this port speaks TLS, and the client sent plain text";
 
-// A client with kSecret gives this reason if the server closes the connection instead of responding. etcd
-// does that on a plain-text port, but so does a TCP load balancer that has no backend.
-inline constexpr const char* kClosedBeforeSecret =
-    "the server closed the connection during the TLS handshake. If the server only supports plain text, as "
-    "etcd does by default, set tls = \"off\" in [control] (for `outrider ctl`, pass --tls off)";
-
 // Says why TLS ended a connection.
 enum class FailureKind : std::uint8_t {
     kNone,
