@@ -132,7 +132,8 @@ def test_an_eavesdropper_sees_no_token_and_no_data(node, tmp_path):
     pytest.param({}, {}, id="one secret"),
     pytest.param({"secret": [UNKNOWN, CONTROL_SECRET]}, {"secret": [NEW, CONTROL_SECRET]}, id="lists",
                  marks=pytest.mark.slow),
-    pytest.param({"allow_anonymous": True}, {"allow_anonymous": True}, id="anonymous", marks=pytest.mark.slow),
+    pytest.param({"allow_anonymous": True}, {"allow_anonymous": True}, id="anonymous",
+                 marks=pytest.mark.slow),
     pytest.param({"tls": "optional"}, {}, id="one certificate", marks=pytest.mark.slow),
     pytest.param({"tls": "mutual"}, {"tls": "mutual"}, id="certificates", marks=pytest.mark.slow)])
 def test_an_eavesdropper_between_nodes_sees_no_data(first, second):
