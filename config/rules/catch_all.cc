@@ -2,14 +2,16 @@
 
 #include <algorithm>
 #include <map>
+#include <set>
 #include <string_view>
 #include <utility>
 
 namespace outrider::config {
 namespace {
 
-// Copies the settings that identify a key, and the choice to fail open. The others, such as `require` and
-// `on_unknown`, describe the handlers of one route, and keep their defaults.
+// Copies the settings that identify a key. The others, such as `require` and `on_unknown`, describe the
+// handlers of one route, and keep their defaults. So does `ignore_headers`: a header that one handler ignores
+// may identify the callers of another.
 IdempotencySettings inherited_from(const IdempotencySettings& source) {
     IdempotencySettings keys;
     keys.store = source.store;
@@ -17,8 +19,6 @@ IdempotencySettings inherited_from(const IdempotencySettings& source) {
     keys.key = source.key;
     keys.ttl = source.key_ttl();
     keys.cookies = source.cookies;
-    keys.ignore_headers = source.ignore_headers;
-    keys.on_store_error = source.on_store_error;
     keys.scope = source.scope;
     if (!keys.compares_credentials()) keys.scope.insert(keys.scope.begin(), {Selector::Kind::kCredentials});
     return keys;
@@ -53,12 +53,16 @@ bool is_catch_all(const RouteSettings& route) {
 void inherit_idempotency(Settings& settings, Diagnostics& diagnostics) {
     // Maps a listener and a cluster to the index of the first route from which others can inherit.
     std::map<std::pair<std::string_view, std::string_view>, std::size_t> sources;
+    // A catch-all route may get the requests of any route above it, so it fails open only if all of them do.
+    std::set<std::string_view> listeners_failing_closed;
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         RouteSettings& route = settings.routes[i];
         if (route.idempotency && route.idempotency->key_is_standard_header()) {
             for (const WeightedCluster& cluster : route.clusters)
                 sources.try_emplace({route.listener, cluster.name}, i);
         }
+        if (route.idempotency && route.idempotency->on_store_error == OnStoreError::kReject)
+            listeners_failing_closed.insert(route.listener);
         if (!may_inherit(route)) continue;
 
         std::size_t first = i;
@@ -68,6 +72,8 @@ void inherit_idempotency(Settings& settings, Diagnostics& diagnostics) {
         }
         if (first == i) continue;
         route.idempotency = inherited_from(*settings.routes[first].idempotency);
+        if (!listeners_failing_closed.contains(route.listener))
+            route.idempotency->on_store_error = OnStoreError::kForward;
         route.inherits_idempotency = true;
         warn_about_local_store(settings, i, diagnostics);
     }

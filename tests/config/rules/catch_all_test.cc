@@ -62,7 +62,6 @@ TEST(CatchAll, InheritsWhatIdentifiesAKeyAndNothingAboutTheHandler) {
     expected.key = {{Selector::Kind::kHeader, "X-Key"}};
     expected.ttl = 7 * 24h;
     expected.cookies = {"sid"};
-    expected.ignore_headers = {"X-Try"};
     expected.scope = {{Selector::Kind::kHeader, "X-Tenant"}, {kCredentials}};
     expected.on_store_error = OnStoreError::kForward;
     EXPECT_EQ(keys_of_last(keyed("/pay",
@@ -73,6 +72,11 @@ TEST(CatchAll, InheritsWhatIdentifiesAKeyAndNothingAboutTheHandler) {
                                  "'conflict'") +
                            route()),
               expected);
+}
+
+TEST(CatchAll, FailsClosedIfAnyRouteAboveItDoes) {
+    const std::string open = keyed("/likes", "store = 'near', on_store_error = 'forward'");
+    EXPECT_EQ(keys_of_last(open + keyed("/pay") + route())->on_store_error, OnStoreError::kReject);
 }
 
 TEST(CatchAll, AlwaysComparesCredentials) {

@@ -126,9 +126,9 @@ void RedisOldKeys::end_pass() {
     const std::string marker = redis_marker_name(router_.names());
     const auto now = static_cast<std::uint64_t>(loop_.wall().unix_seconds());
     if (pass_.added != 0 || pass_.failed || !pass_.last_found_at) {
-        write(key_request({"HSET", marker, redis_old_keys::kField, std::to_string(now)}));
+        write(script_request(RedisScript::kNotePass, {marker}, {std::to_string(now)}));
     } else if (now >= *pass_.last_found_at + kQuietTime.count()) {
-        write(key_request({"HSET", marker, redis_old_keys::kField, redis_old_keys::kIndexed}));
+        write(script_request(RedisScript::kNotePass, {marker}, {redis_old_keys::kIndexed}));
     }
 
     const Duration pause =

@@ -152,9 +152,17 @@ end
 return listed and 0 or 1
 )lua";
 
+// Sets the field `uuids` of the store's `marker`. If Redis has lost the marker, a plain HSET would create one
+// without a format, and every sidecar would refuse the store.
+constexpr std::string_view kNotePass = R"lua(
+local marker, uuids = KEYS[1], ARGV[1]
+if redis.call('EXISTS', marker) == 1 then redis.call('HSET', marker, 'uuids', uuids) end
+return 1
+)lua";
+
 // The order is that of RedisScript.
-constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,     kSwap,
-                                                           kPeek,  kMarker,       kAddOldKey};
+constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,      kSwap,
+                                                           kPeek,  kMarker,       kAddOldKey, kNotePass};
 
 }  // namespace lua
 

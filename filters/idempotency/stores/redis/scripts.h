@@ -20,8 +20,17 @@
 namespace outrider::idempotency {
 
 // scripts.cc describes the keys, the arguments and the reply of each script.
-enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kMarker, kAddOldKey };
-inline constexpr std::size_t kRedisScripts = 7;
+enum class RedisScript : std::uint8_t {
+    kClaim,
+    kClaimContent,
+    kRead,
+    kSwap,
+    kPeek,
+    kMarker,
+    kAddOldKey,
+    kNotePass
+};
+inline constexpr std::size_t kRedisScripts = 8;
 
 // Returns the script's Lua source, which is static.
 std::string_view script_text(RedisScript script);

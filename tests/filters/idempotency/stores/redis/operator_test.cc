@@ -209,6 +209,15 @@ TEST_F(RedisUpgrade, PassesRepeatUntilNoFurtherOldKeyAppears) {
     EXPECT_TRUE(is_blocked({"bob", "changed"}));
 }
 
+TEST_F(RedisUpgrade, APassDoesNotRecreateALostMarker) {
+    const std::string note(script_text(RedisScript::kNotePass));
+    server.ask({"EVAL", note, "1", kMarker, "7"});
+    EXPECT_EQ(progress(), "7");
+    server.ask({"FLUSHALL"});
+    server.ask({"EVAL", note, "1", kMarker, "7"});
+    EXPECT_EQ(server.ask({"EXISTS", kMarker}), "0");
+}
+
 TEST_F(RedisUpgrade, NoPassRunsInANewStoreOrBesideAnother) {
     const auto scans = [&] {
         Operator admin(settings_for(server));
