@@ -488,6 +488,16 @@ void Session::fail(FailureKind kind, const char* reason) {
     in_ = {};
 }
 
+std::string Session::channel_binding() const {
+    constexpr std::string_view kLabel = "EXPORTER-Channel-Binding";
+    std::string bytes(32, '\0');
+    const int exported =
+        SSL_export_keying_material(ssl_, reinterpret_cast<unsigned char*>(bytes.data()), bytes.size(),
+                                   kLabel.data(), kLabel.size(), nullptr, 0, 0);
+    if (exported != 1) bytes.clear();
+    return bytes;
+}
+
 bool Session::peer_has_own_spiffe_id() const {
     return peer_has_own_identity() && caller_.starts_with(kSpiffe);
 }

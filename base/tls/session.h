@@ -70,6 +70,10 @@ class Session {
     // Returns true if the peer has proved that it knows one of Options::keys. It has no certificate then.
     bool peer_has_key() const { return peer_has_key_; }
 
+    // Returns bytes that both ends of this session share, and no other session has (RFC 9266). They are empty
+    // after a failure.
+    std::string channel_binding() const;
+
     // Returns the peer's name (caller.h), or an empty text if it has none.
     const std::string& caller() const { return caller_; }
 

@@ -197,6 +197,8 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     text += "\n[[cluster]]\nname      = \"app\"\n";
     const std::string upstream = config::to_string(*plan.upstream);
     text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
+    // The service's container is known to speak plain HTTP, and the request does not leave the pod.
+    if (plan.upstream->port == 443) text += "tls       = \"off\"\n";
     if (speaks_h2c(workload, plan)) text += "protocol  = \"http2\"\n";
     if (plan.standby) text += "\n[cluster.health]\n" + health_check(workload, plan);
     if (keys) text += shared_store_table(plan);

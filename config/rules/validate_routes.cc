@@ -193,7 +193,8 @@ class RouteChecks {
         for (std::size_t k = first; k < routes_.size(); ++k) {
             const RouteSettings& usual = *routes_[k];
             if (shadows(usual.match, route.match, work_) && !usual.clusters.empty())
-                return std::ranges::none_of(usual.clusters, is_shared);
+                return shadows(route.match, usual.match, work_) &&
+                       std::ranges::none_of(usual.clusters, is_shared);
         }
         return false;
     }

@@ -17,8 +17,8 @@ namespace outrider::client {
 
 inline constexpr const char* kPlainTextAdvice =
     "No endpoint of the control plane speaks TLS. If its nodes have no secret, give them this one. To "
-    "connect "
-    "in plain text instead, for example to etcd or through an HTTP load balancer, set tls = \"off\" in "
+    "connect in plain text instead, for example to etcd or through an HTTP load balancer, set tls = \"off\" "
+    "in "
     "[control] (for `outrider ctl`, pass --tls off)";
 
 class PlainTextAdvice {
@@ -29,11 +29,12 @@ class PlainTextAdvice {
     void on_tls() { saw_tls_ = true; }
 
     // Records why a connection failed. A client takes turns among the `addresses` of an endpoint's name, so
-    // the endpoint must turn down TLS that many times.
+    // the endpoint must turn down TLS that many times in a row.
     void on_failure(std::size_t endpoint, std::string_view reason, std::size_t addresses = 1) {
-        if (reason != tls::kPlainTextInsteadOfSecret && reason != tls::kClosedInsteadOfSecret) return;
+        const bool refused =
+            reason == tls::kPlainTextInsteadOfSecret || reason == tls::kClosedInsteadOfSecret;
         Endpoint& at = endpoints_[endpoint];
-        ++at.refusals;
+        at.refusals = refused ? at.refusals + 1 : 0;
         at.plain = at.refusals >= addresses;
     }
 

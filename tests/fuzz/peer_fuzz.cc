@@ -50,8 +50,9 @@ void use(const std::string& payload) {
     control::node::Frame frame;
     if (!frame.ParseFromString(payload)) return;
     static const PeerTls receiver = node_with_secret();
-    for (const auto shown : {PeerTls::Shown::kNothing, PeerTls::Shown::kCertificate})
-        require(receiver.check(frame, shown) != PeerTls::Verdict::kAccept,
+    for (const auto& channel :
+         {PeerTls::Channel{}, PeerTls::Channel{PeerTls::Shown::kCertificate, "session"}})
+        require(receiver.check(frame, channel) != PeerTls::Verdict::kAccept,
                 "no frame passes without the secret");
     if (!frame.has_raft()) return;
     const auto message = from_proto(*frame.mutable_raft(), {1}, {2});

@@ -70,7 +70,7 @@ class JoinCall final : public uv::TcpStream {
         proto::Frame frame;
         frame.mutable_join_ask()->set_protocol(kPeerProtocol);
         frame.mutable_join_ask()->set_address(own_address_);
-        peer_tls_.sign(frame, PeerTls::shown_by(tls_session()));
+        peer_tls_.sign(frame, PeerTls::channel_of(tls_session()));
         std::string bytes;
         append_frame(frame.SerializeAsString(), bytes);
         write_copy(bytes);
@@ -93,7 +93,7 @@ class JoinCall final : public uv::TcpStream {
         proto::Frame frame;
         if (!frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) frame.Clear();
 
-        const PeerTls::Verdict verdict = peer_tls_.check(frame, PeerTls::shown_by(tls_session()));
+        const PeerTls::Verdict verdict = peer_tls_.check(frame, PeerTls::channel_of(tls_session()));
         if (verdict == PeerTls::Verdict::kOlderRelease) {
             end(Error{kPeerIsOlder});
         } else if (verdict == PeerTls::Verdict::kSecretDiffers || frame.has_reject()) {

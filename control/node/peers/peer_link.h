@@ -86,7 +86,7 @@ class Peers::Link final : public uv::TcpStream {
         if (outgoing_.size() > kLinkFlushBytes) send_queued();
     }
 
-    PeerTls::Shown shown() const { return PeerTls::shown_by(tls_session()); }
+    PeerTls::Channel channel() const { return PeerTls::channel_of(tls_session()); }
 
     // Enables TLS on an outbound link.
     void secure_dial(const tls::Options& options) {
@@ -96,7 +96,7 @@ class Peers::Link final : public uv::TcpStream {
 
     // Adds the proof of the secret to the frame if one is needed, and sends the frame at once.
     void send_handshake(proto::Frame frame) {
-        owner_.self_.tls.sign(frame, shown());
+        owner_.self_.tls.sign(frame, channel());
         queue(frame);
         send_queued();
     }

@@ -18,9 +18,10 @@ std::vector<tls::PresharedKey> peer_keys(const std::vector<std::string>& secrets
     return tls::preshared_keys(derived);
 }
 
-std::string frame_proofs(const std::vector<std::string>& secrets, proto::Frame frame) {
+std::string frame_proofs(const std::vector<std::string>& secrets, proto::Frame frame,
+                         const std::string& binding) {
     frame.clear_proofs();
-    return proofs_of(secrets, "outrider peer frame " + frame.SerializeAsString());
+    return proofs_of(secrets, "outrider peer frame " + binding + frame.SerializeAsString());
 }
 
 }  // namespace
@@ -33,9 +34,10 @@ PeerTls::PeerTls(const config::ControlSettings& settings, std::shared_ptr<const 
       keys(peer_keys(secrets)),
       allow_anonymous(settings.allow_anonymous) {}
 
-PeerTls::Shown PeerTls::shown_by(const tls::Session* session) {
-    if (session == nullptr) return Shown::kNothing;
-    return session->peer_has_key() ? Shown::kKey : Shown::kCertificate;
+PeerTls::Channel PeerTls::channel_of(const tls::Session* session) {
+    if (session == nullptr) return {};
+    if (session->peer_has_key()) return {.shown = Shown::kKey};
+    return {.shown = Shown::kCertificate, .binding = session->channel_binding()};
 }
 
 tls::Options PeerTls::to_accept() const {
@@ -66,15 +68,15 @@ std::vector<tls::Options> PeerTls::to_dial(const config::HostPort& peer) const {
     return ways;
 }
 
-void PeerTls::sign(proto::Frame& frame, Shown shown) const {
-    if (shown == Shown::kCertificate) frame.set_proofs(frame_proofs(secrets, frame));
+void PeerTls::sign(proto::Frame& frame, const Channel& channel) const {
+    if (!channel.binding.empty()) frame.set_proofs(frame_proofs(secrets, frame, channel.binding));
 }
 
-PeerTls::Verdict PeerTls::check(const proto::Frame& frame, Shown shown) const {
-    if (secrets.empty() || shown == Shown::kKey) return Verdict::kAccept;
+PeerTls::Verdict PeerTls::check(const proto::Frame& frame, const Channel& channel) const {
+    if (secrets.empty() || channel.shown == Shown::kKey) return Verdict::kAccept;
     if (!frame.nonce().empty()) return Verdict::kOlderRelease;
-    const bool proven =
-        shown == Shown::kCertificate && share_a_proof(frame.proofs(), frame_proofs(secrets, frame));
+    const bool proven = !channel.binding.empty() &&
+                        share_a_proof(frame.proofs(), frame_proofs(secrets, frame, channel.binding));
     return proven || allow_anonymous ? Verdict::kAccept : Verdict::kSecretDiffers;
 }
 

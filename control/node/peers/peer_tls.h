@@ -8,7 +8,8 @@
 // Every service has a certificate from the same `ca`, so a valid certificate is not enough. A peer's
 // certificate must also contain this node's SPIFFE ID, or the DNS name of a member. An IP address is not
 // accepted, because pods reuse addresses. Two control planes may have the same names, so the handshake's
-// frames also carry a proof of the secret, as a client's request carries a token.
+// frames also carry a proof of the secret. The proof is bound to its TLS session, so its receiver cannot use
+// it on another connection.
 #pragma once
 
 #include <map>
@@ -37,7 +38,13 @@ struct PeerTls {
 
     // Says what a connection's TLS handshake has shown about the peer.
     enum class Shown : std::uint8_t { kNothing, kKey, kCertificate };
-    static Shown shown_by(const tls::Session* session);
+
+    // Describes a connection.
+    struct Channel {
+        Shown shown = Shown::kNothing;
+        std::string binding{};  // tls::Session::channel_binding()
+    };
+    static Channel channel_of(const tls::Session* session);
 
     // `certificates` may be null if control.tls is off.
     PeerTls(const config::ControlSettings& settings, std::shared_ptr<const tls::Identity> certificates);
@@ -51,10 +58,10 @@ struct PeerTls {
     std::vector<tls::Options> to_dial(const config::HostPort& peer) const;
 
     // Adds the proofs of the secrets to an outgoing handshake frame, if the connection needs them.
-    void sign(proto::Frame& frame, Shown shown) const;
+    void sign(proto::Frame& frame, const Channel& channel) const;
 
     // Decides whether the sender of a handshake frame knows a common secret, or needs none.
-    Verdict check(const proto::Frame& frame, Shown shown) const;
+    Verdict check(const proto::Frame& frame, const Channel& channel) const;
 
     // Returns the DNS name to look for in the peer's certificate. For an IP address, that is the peer's name
     // in control.peers, or "" if the address is not listed.

@@ -32,7 +32,7 @@ void Peers::send_hello(Link& link) {
 
 // Handles a frame on a link that is not open yet. Returns false if the link has ended.
 bool Peers::on_handshake_frame(Link& link, proto::Frame& frame) {
-    switch (self_.tls.check(frame, link.shown())) {
+    switch (self_.tls.check(frame, link.channel())) {
         case PeerTls::Verdict::kAccept:
             break;
         case PeerTls::Verdict::kSecretDiffers:

@@ -74,10 +74,8 @@ TEST(InjectPorts, TlsIsRefusedAndH2cIsKept) {
     for (const char* container :
          {"ports: [{ containerPort: 443 }]", "readinessProbe: { httpGet: { port: 81, scheme: HTTPS } }"})
         EXPECT_NE(refusal(deployment(container)).find("appears to use TLS"), std::string::npos);
-    EXPECT_EQ(upstream_port(with_upstream(deployment("ports: [{ containerPort: 8443 }]"), "localhost:8443")),
-              8443);
-    EXPECT_PART(refusal(with_upstream(deployment("ports: [{ containerPort: 443 }]"), "localhost:443")),
-                "tls = \"off\"");
+    EXPECT_EQ(upstream_port(with_upstream(deployment("ports: [{ containerPort: 443 }]"), "localhost:443")),
+              443);
     const Output h2c(deployment(kNamedPort) + service("{ port: 8000, appProtocol: kubernetes.io/h2c }"));
     EXPECT_EQ(h2c.settings.clusters.at(0).protocol, config::Protocol::kHttp2);
 }

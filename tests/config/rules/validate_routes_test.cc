@@ -82,6 +82,10 @@ TEST(ConfigGuards, AHiddenRouteLoadsIfNoGuardIsLostOrItIsHiddenOnPurpose) {
     }
 }
 
+TEST(ConfigGuards, ARouteToAnotherClusterForOnePrefixIsNoMaintenanceRoute) {
+    EXPECT_EQ(verdict({kAdmin + "cluster = 'sorry'\n", kAdmin + kDeny, kApp}, "never matches"), "refused");
+}
+
 TEST(ConfigGuards, ABulkPathNeedsAnExactPath) {
     const std::string batch = kApp + "batch.format = 'json-array'\n";
     const std::string bulk = batch + "batch.path = '/orders/bulk'\n";

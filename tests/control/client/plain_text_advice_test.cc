@@ -25,6 +25,8 @@ TEST(PlainTextAdvice, IsNeverDueAfterAnEndpointHasSpokenTls) {
 TEST(PlainTextAdvice, WaitsForEachAddressOfAName) {
     PlainTextAdvice advice(1);
     advice.on_failure(0, tls::kPlainTextInsteadOfSecret, /*addresses=*/2);
+    advice.on_failure(0, "connection refused", /*addresses=*/2);
+    advice.on_failure(0, tls::kPlainTextInsteadOfSecret, /*addresses=*/2);
     EXPECT_FALSE(advice.due());
     advice.on_failure(0, tls::kPlainTextInsteadOfSecret, /*addresses=*/2);
     EXPECT_TRUE(advice.due());

@@ -10,8 +10,11 @@ namespace {
 
 using Secrets = std::vector<std::string>;
 using Modes = std::vector<tls::Mode>;
-using Shown = PeerTls::Shown;
+using Channel = PeerTls::Channel;
 using Verdict = PeerTls::Verdict;
+
+const Channel kPlain{};
+const Channel kCertified{PeerTls::Shown::kCertificate, "session"};
 
 PeerTls node_with(Secrets secrets, tls::Mode mode = tls::Mode::kOff) {
     config::ControlSettings settings;
@@ -27,10 +30,10 @@ Modes dialed_by(const PeerTls& node) {
     return modes;
 }
 
-proto::Frame hello_from(const PeerTls& sender, Shown shown = Shown::kCertificate) {
+proto::Frame hello_from(const PeerTls& sender, const Channel& channel = kCertified) {
     proto::Frame frame;
     frame.mutable_hello()->set_node_id(7);
-    sender.sign(frame, shown);
+    sender.sign(frame, channel);
     return frame;
 }
 
@@ -55,28 +58,34 @@ TEST(PeerTls, TheSecretDoesNotReplaceARequiredCertificate) {
 
 TEST(PeerTls, ACertificateDoesNotReplaceTheSecret) {
     const PeerTls node = node_with({"a", "b\n"});
-    EXPECT_EQ(node.check(hello_from(node_with({"c", "b"})), Shown::kCertificate), Verdict::kAccept);
-    EXPECT_EQ(node.check(hello_from(node_with({"c"})), Shown::kCertificate), Verdict::kSecretDiffers);
-    EXPECT_EQ(node.check(hello_from(node_with({})), Shown::kCertificate), Verdict::kSecretDiffers);
+    EXPECT_EQ(node.check(hello_from(node_with({"c", "b"})), kCertified), Verdict::kAccept);
+    EXPECT_EQ(node.check(hello_from(node_with({"c"})), kCertified), Verdict::kSecretDiffers);
+    EXPECT_EQ(node.check(hello_from(node_with({})), kCertified), Verdict::kSecretDiffers);
 
     proto::Frame changed = hello_from(node);
     changed.mutable_hello()->set_node_id(8);
-    EXPECT_EQ(node.check(changed, Shown::kCertificate), Verdict::kSecretDiffers);
+    EXPECT_EQ(node.check(changed, kCertified), Verdict::kSecretDiffers);
+}
+
+TEST(PeerTls, AProofIsUselessOnAnotherConnection) {
+    const PeerTls node = node_with({"a"});
+    EXPECT_EQ(node.check(hello_from(node), {PeerTls::Shown::kCertificate, "another"}),
+              Verdict::kSecretDiffers);
 }
 
 TEST(PeerTls, PlainTextCarriesNoProofAndPassesOnlyWithAllowAnonymous) {
     PeerTls node = node_with({"a"});
-    EXPECT_EQ(hello_from(node, Shown::kNothing).proofs(), "");
-    EXPECT_EQ(node.check(hello_from(node), Shown::kNothing), Verdict::kSecretDiffers);
+    EXPECT_EQ(hello_from(node, kPlain).proofs(), "");
+    EXPECT_EQ(node.check(hello_from(node), kPlain), Verdict::kSecretDiffers);
     node.allow_anonymous = true;
-    EXPECT_EQ(node.check(hello_from(node_with({})), Shown::kNothing), Verdict::kAccept);
+    EXPECT_EQ(node.check(hello_from(node_with({})), kPlain), Verdict::kAccept);
 }
 
 TEST(PeerTls, ANonceRevealsAnOlderRelease) {
     proto::Frame frame = hello_from(node_with({}));
     frame.set_nonce(std::string(16, 'n'));
-    for (const Shown shown : {Shown::kNothing, Shown::kCertificate})
-        EXPECT_EQ(node_with({"a"}).check(frame, shown), Verdict::kOlderRelease);
+    for (const Channel& channel : {kPlain, kCertified})
+        EXPECT_EQ(node_with({"a"}).check(frame, channel), Verdict::kOlderRelease);
 }
 
 // Nodes of other releases derive the same keys and proofs.
@@ -85,7 +94,7 @@ TEST(PeerTls, HasFixedInputs) {
     const PeerTls node = node_with(secrets);
     EXPECT_EQ(node.to_accept().keys,
               tls::preshared_keys(Secrets{proofs_of(secrets, "outrider peer secret")}));
-    EXPECT_EQ(hello_from(node).proofs(), proofs_of(secrets, "outrider peer frame \x0a\x02\x18\x07"));
+    EXPECT_EQ(hello_from(node).proofs(), proofs_of(secrets, "outrider peer frame session\x0a\x02\x18\x07"));
 }
 
 // Clients of other releases derive the same TLS key from the control plane's secret.
