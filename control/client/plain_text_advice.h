@@ -18,8 +18,7 @@ namespace outrider::client {
 inline constexpr const char* kPlainTextAdvice =
     "No endpoint of the control plane speaks TLS. If its nodes have no secret, give them this one. To "
     "connect in plain text instead, for example to etcd or through an HTTP load balancer, set tls = \"off\" "
-    "in "
-    "[control] (for `outrider ctl`, pass --tls off)";
+    "in [control] (for `outrider ctl`, pass --tls off)";
 
 class PlainTextAdvice {
   public:
@@ -35,7 +34,7 @@ class PlainTextAdvice {
             reason == tls::kPlainTextInsteadOfSecret || reason == tls::kClosedInsteadOfSecret;
         Endpoint& at = endpoints_[endpoint];
         at.refusals = refused ? at.refusals + 1 : 0;
-        at.plain = at.refusals >= addresses;
+        at.plain = refused && at.refusals >= addresses;
     }
 
     bool due() const { return !saw_tls_ && std::ranges::all_of(endpoints_, &Endpoint::plain); }

@@ -282,7 +282,7 @@ def test_each_byte_of_an_upload_is_compared(subject, framing, http2):
     with endpoints(digests) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
         assert upload(sidecar, key, body, framing, http2).body == digest(body)
-        for other in changed(body, LIMIT - 1), changed(body, LIMIT), changed(body, len(body) - 1), body + b"x":
+        for other in *(changed(body, at) for at in (LIMIT - 1, LIMIT, len(body) - 1)), body + b"x":
             problem_of(upload(sidecar, key, other, framing, http2), 422, "reused")
         assert replayed(upload(sidecar, key, body, framing, http2)) == (201, digest(body))
         assert heads(app) == 1
@@ -474,7 +474,8 @@ def test_an_unread_body_is_forwarded_only_if_it_is_a_webhook_or_not_json(subject
         sidecar = subject.serve(app.port, idempotency={"mode": mode, "key": ["json:/id"], **SMALL})
         fields = [("Content-Type", kind)]
         large = post(sidecar, body=b'{"id":"a"}'.ljust(2 * LIMIT), fields=fields)
-        zipped = post(sidecar, body=gzip.compress(b'{"id":"a"}'), fields=[*fields, ("Content-Encoding", "gzip")])
+        zipped = post(sidecar, body=gzip.compress(b'{"id":"a"}'),
+                      fields=[*fields, ("Content-Encoding", "gzip")])
         assert (large.status, zipped.status, heads(app)) == ((413, 400, 0) if refused else (201, 201, 2))
         assert (b"compressed body" in zipped.body) == refused
 

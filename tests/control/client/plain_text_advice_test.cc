@@ -22,6 +22,15 @@ TEST(PlainTextAdvice, IsNeverDueAfterAnEndpointHasSpokenTls) {
     EXPECT_FALSE(advice.due());
 }
 
+// An endpoint that is an IP address has no resolved addresses.
+TEST(PlainTextAdvice, IsNotDueForAnUnreachableAddress) {
+    PlainTextAdvice advice(1);
+    advice.on_failure(0, "connection refused", /*addresses=*/0);
+    EXPECT_FALSE(advice.due());
+    advice.on_failure(0, tls::kPlainTextInsteadOfSecret, /*addresses=*/0);
+    EXPECT_TRUE(advice.due());
+}
+
 TEST(PlainTextAdvice, WaitsForEachAddressOfAName) {
     PlainTextAdvice advice(1);
     advice.on_failure(0, tls::kPlainTextInsteadOfSecret, /*addresses=*/2);
