@@ -148,14 +148,17 @@ endfunction()
 
 # Embeds a text file in the binary. A header must declare `symbol` as `extern const char* const`.
 function(outrider_embed target path symbol)
-  string(REGEX MATCH "(.*)::(.*)" symbol ${symbol})
   get_filename_component(path ${path} ABSOLUTE)
   get_filename_component(name ${path} NAME)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${path})
-  file(READ ${path} text)
+  # The text becomes an array, because compilers may limit a string literal to 64 KiB.
+  file(READ ${path} bytes HEX)
+  string(REGEX REPLACE ".." "'\\\\x\\0'," bytes ${bytes})
+  string(REGEX MATCH "(.*)::(.*)" symbol ${symbol})
   file(CONFIGURE OUTPUT ${name}.cc @ONLY CONTENT [[
 namespace @CMAKE_MATCH_1@ {
-extern const char* const @CMAKE_MATCH_2@ = R"embedded(@text@)embedded";
+static const char @CMAKE_MATCH_2@Bytes[] = {@bytes@ 0};
+extern const char* const @CMAKE_MATCH_2@ = @CMAKE_MATCH_2@Bytes;
 }
 ]])
   target_sources(${target} PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/${name}.cc)

@@ -30,13 +30,13 @@ std::size_t Ledger::body_size() {
 }
 
 bool Ledger::may_repeat(const Operation& operation) const {
-    return is_idempotent(operation.method) || scenario_.safe ||
+    return (is_idempotent(operation.method) && !is_stored(operation)) || scenario_.safe ||
            (operation.keyed && scenario_.upstream_deduplicates);
 }
 
 bool Ledger::is_stored(const Operation& operation) const {
-    return scenario_.stores_keys && operation.keyed &&
-           (operation.method == "POST" || operation.method == "PATCH");
+    return scenario_.stores_keys && operation.keyed && !is_safe(operation.method) &&
+           operation.method != "LOCK";
 }
 
 std::size_t Ledger::new_request() {

@@ -45,6 +45,7 @@ std::string route_toml(Scenario& scenario, Dice& dice) {
     scenario.stores_keys = dice.chance(0.35);
     if (scenario.stores_keys) {
         out += "[route.idempotency]\nstore = \"keys\"\n";
+        out += "ignore_headers = [\"x-number\"]\n";  // each attempt has its own number
         out += text_setting("in_flight", dice.one_of({"wait", "conflict"}));
         if (dice.chance(0.2))
             out += text_setting("max_response", "1KiB") + text_setting("max_request", "1KiB");
