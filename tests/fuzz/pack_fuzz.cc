@@ -31,12 +31,16 @@ void check_index_of(std::string_view keys) {
     const std::string file = index.finish(0, 0, keys.size());
     const auto summary = decode_pack_summary(file.substr(0, PackSummary::kBytes), 0, 0);
     require(summary.has_value(), "a summary that was written can be read");
-    const auto words =
-        decode_pack_section(file.substr(summary->offset_of(kByClientKey)), summary->checks[kByClientKey]);
-    require(words.has_value(), "a section that was written can be read");
-    for (const std::uint64_t offset : entry_offsets(*words, std::nullopt))
-        require(decode_pack_entry(keys.substr(offset), 0, offset).has_value(),
-                "an index names sound entries");
+    for (const PackSection section : {kByClientKey, kByHolder}) {
+        const std::string bytes =
+            file.substr(summary->offset_of(section), summary->words[section] * kPackWordBytes);
+        const auto words = section == kByHolder ? decode_holder_section(bytes, *summary, 0, 0)
+                                                : decode_pack_section(bytes, summary->checks[section]);
+        require(words.has_value(), "a section that was written can be read");
+        for (const std::uint64_t offset : entry_offsets(*words, std::nullopt))
+            require(decode_pack_entry(keys.substr(offset), 0, offset).has_value(),
+                    "an index names sound entries");
+    }
 }
 
 }  // namespace
