@@ -248,8 +248,9 @@ def test_clients_never_fall_back_to_plain_text(tmp_path):
     with one_node() as plain, Eavesdropper(plain.port) as relay:
         for line in "kv put a b", f"snapshot save {tmp_path}/backup":
             done = ctl([relay.port], "--timeout", "3s", *line.split())
-            last_line = done.stderr.splitlines()[-1]
-            assert done.returncode == 1 and "--tls off" in last_line and "wrong" not in last_line, done
+            # Another thread writes the log, so its lines can come before or after the error.
+            [error] = [said for said in done.stderr.splitlines() if said.startswith("outrider")]
+            assert done.returncode == 1 and "--tls off" in error and "wrong" not in error, done
         with sidecar_at(relay.port) as sidecar:
             sidecar.wait_for_log('set tls = "off" in [control]')
             wait_until(lambda: b"control.tls" in sidecar.admin("/ready").body, what="the reason")
