@@ -244,12 +244,17 @@ def test_a_wrong_secret_is_reported_on_both_ends(mode):
             assert sidecar.admin("/ready").status == 503
 
 
+def error_of(done):
+    """Returns ctl's error. Another thread writes the log, so its lines can come before or after that one."""
+    [error] = [line for line in done.stderr.splitlines() if line.startswith("outrider")]
+    return error
+
+
 def test_clients_never_fall_back_to_plain_text(tmp_path):
     with one_node() as plain, Eavesdropper(plain.port) as relay:
         for line in "kv put a b", f"snapshot save {tmp_path}/backup":
             done = ctl([relay.port], "--timeout", "3s", *line.split())
-            # Another thread writes the log, so its lines can come before or after the error.
-            [error] = [said for said in done.stderr.splitlines() if said.startswith("outrider")]
+            error = error_of(done)
             assert done.returncode == 1 and "--tls off" in error and "wrong" not in error, done
         with sidecar_at(relay.port) as sidecar:
             sidecar.wait_for_log('set tls = "off" in [control]')
@@ -290,7 +295,7 @@ def test_an_endpoint_that_once_used_tls_causes_no_advice_to_turn_it_off():
 def test_clients_advise_plain_text_if_every_endpoint_uses_it():
     with one_node() as first, one_node() as second:
         done = ctl([first.port, second.port], "--timeout", "1s", "kv", "get", "a")
-        assert done.returncode == 1 and "--tls off" in done.stderr.splitlines()[-1], done
+        assert done.returncode == 1 and "--tls off" in error_of(done), done
         with sidecar_at(first.port, second.port) as sidecar:
             sidecar.wait_for_log('set tls = "off" in [control]')
 
