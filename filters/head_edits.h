@@ -2,7 +2,7 @@
 // headers are added.
 //
 // Invariant: the received request is never modified. A request can therefore restore an earlier copy of its
-// edits, and then pass through the filters of another route (proxy/layers/leader_layer.h).
+// edits, and then pass through the filters of another route (proxy/leader_routing/leader_layer.h).
 #pragma once
 
 #include <cstddef>

@@ -1,5 +1,5 @@
 // Computes the batch group of a batchable request: requests of one group may share an upstream call. The
-// batch layer inspects their bodies and decides when to send a call (proxy/layers/batch_layer.h).
+// batch layer inspects their bodies and decides when to send a call (proxy/batch/batch_layer.h).
 //
 // A batched call carries the headers of just one of its requests, so requests share a call only if all their
 // forwarded headers are equal. Two kinds of headers are not compared: per-request headers (ID, trace,

@@ -1,5 +1,5 @@
 // Reads a request's idempotency key and computes a digest of the key and its sender. The idempotency layer
-// then claims the key in the store (proxy/layers/idempotency_layer.h).
+// then claims the key in the store (proxy/idempotency/idempotency_layer.h).
 #include <algorithm>
 #include <memory>
 #include <new>

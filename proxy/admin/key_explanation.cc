@@ -9,7 +9,7 @@
 #include "base/contains.h"
 #include "base/units.h"
 #include "proxy/admin/key_search.h"
-#include "proxy/layers/request_policy.h"
+#include "proxy/idempotency/request_policy.h"
 
 namespace outrider::proxy {
 

@@ -1,8 +1,8 @@
 // Tells an operator in plain words what an entry of a key store means, so that the admin UI and `outrider
 // keys` say the same. The code does no I/O.
 //
-// The sentences describe the rules of filters/idempotency/rules/rules.h and proxy/layers/claim_step.h, and
-// decide nothing. Times in them are in RFC 3339, which the admin UI converts to local time.
+// The sentences describe the rules of filters/idempotency/rules/rules.h and proxy/idempotency/claim_step.h,
+// and decide nothing. Times in them are in RFC 3339, which the admin UI converts to local time.
 #pragma once
 
 #include <optional>

@@ -95,7 +95,7 @@ struct RequestClient {
     Ending ending;  // complete once `client` is set
 };
 
-// The LeaderLayer writes these members on a guarded route (proxy/layers/leader_layer.h).
+// The LeaderLayer writes these members on a guarded route (proxy/leader_routing/leader_layer.h).
 struct RequestLeadership {
     std::uint32_t partition = 0;  // indexes route->leader_states
 

@@ -1,4 +1,4 @@
-// Says what each policy does with an idempotency key. proxy/layers/request_policy.h derives a request's
+// Says what each policy does with an idempotency key. proxy/idempotency/request_policy.h derives a request's
 // policy from the settings. docs/explanations/idempotency.md shows this table to users.
 #pragma once
 

@@ -16,8 +16,8 @@
 #include "base/metrics/metrics.h"
 #include "base/random.h"
 #include "filters/idempotency/rules/claim_state.h"
-#include "proxy/layers/batch_layer.h"
-#include "proxy/layers/idempotency_layer.h"
+#include "proxy/batch/batch_layer.h"
+#include "proxy/idempotency/idempotency_layer.h"
 #include "proxy/server/worker.h"
 #include "tests/base/draw.h"
 

@@ -6,7 +6,7 @@
 
 #include "base/http/media_type.h"
 #include "filters/idempotency/content_copies.h"
-#include "proxy/layers/idempotent_request.h"
+#include "proxy/idempotency/idempotent_request.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/worker_context.h"
 

@@ -1,4 +1,4 @@
-#include "proxy/layers/leader_layer.h"
+#include "proxy/leader_routing/leader_layer.h"
 
 #include <algorithm>
 #include <charconv>
@@ -12,8 +12,8 @@
 #include "filters/idempotency/rules/key.h"
 #include "filters/routing/balancer.h"
 #include "filters/selector.h"
+#include "proxy/idempotency/request_policy.h"
 #include "proxy/layers/relay.h"
-#include "proxy/layers/request_policy.h"
 #include "proxy/request/call_hooks.h"
 #include "proxy/request/members.h"
 #include "proxy/request/worker_context.h"

@@ -1,10 +1,10 @@
-#include "proxy/layers/batch_layer.h"
+#include "proxy/batch/batch_layer.h"
 
 #include <atomic>
 
 #include "filters/batch/batch_lines.h"
 #include "filters/batch/batch_request.h"
-#include "proxy/layers/batch_parts.h"
+#include "proxy/batch/batch_parts.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/worker_context.h"
 

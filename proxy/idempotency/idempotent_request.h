@@ -13,11 +13,11 @@
 #include "filters/idempotency/rules/claim_state.h"
 #include "filters/idempotency/rules/key_disposition.h"
 #include "filters/idempotency/stores/move/two_store_client.h"
-#include "proxy/layers/claim_step.h"
-#include "proxy/layers/idempotency_layer.h"
+#include "proxy/idempotency/claim_step.h"
+#include "proxy/idempotency/idempotency_layer.h"
+#include "proxy/idempotency/response_buffer.h"
+#include "proxy/idempotency/upload_check.h"
 #include "proxy/layers/relay.h"
-#include "proxy/layers/response_buffer.h"
-#include "proxy/layers/upload_check.h"
 #include "proxy/layers/whole_body.h"
 
 namespace outrider::proxy {

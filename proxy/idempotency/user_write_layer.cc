@@ -1,4 +1,4 @@
-#include "proxy/layers/user_write_layer.h"
+#include "proxy/idempotency/user_write_layer.h"
 
 #include <algorithm>
 #include <vector>

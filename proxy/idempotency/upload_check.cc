@@ -1,4 +1,4 @@
-#include "proxy/layers/upload_check.h"
+#include "proxy/idempotency/upload_check.h"
 
 #include <utility>
 

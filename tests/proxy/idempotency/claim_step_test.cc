@@ -1,4 +1,4 @@
-#include "proxy/layers/claim_step.h"
+#include "proxy/idempotency/claim_step.h"
 
 #include <gtest/gtest.h>
 

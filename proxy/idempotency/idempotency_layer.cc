@@ -1,6 +1,6 @@
 // Claims a request's idempotency key, and then forwards the request, replays a response or rejects the
 // request. idempotency_owner.cc handles a request after it has been forwarded.
-#include "proxy/layers/idempotency_layer.h"
+#include "proxy/idempotency/idempotency_layer.h"
 
 #include <algorithm>
 
@@ -15,8 +15,8 @@
 #include "filters/idempotency/stores/move/void_copy.h"
 #include "filters/request_identity.h"
 #include "filters/selector.h"
-#include "proxy/layers/idempotent_request.h"
-#include "proxy/layers/request_policy.h"
+#include "proxy/idempotency/idempotent_request.h"
+#include "proxy/idempotency/request_policy.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/cors.h"
 #include "proxy/request/worker_context.h"

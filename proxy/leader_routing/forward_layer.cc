@@ -1,4 +1,4 @@
-#include "proxy/layers/forward_layer.h"
+#include "proxy/leader_routing/forward_layer.h"
 
 #include <algorithm>
 #include <optional>

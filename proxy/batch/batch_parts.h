@@ -9,7 +9,7 @@
 
 #include "base/member_timer.h"
 #include "filters/batch/batch_headers.h"
-#include "proxy/layers/batch_layer.h"
+#include "proxy/batch/batch_layer.h"
 #include "proxy/layers/whole_body.h"
 
 namespace outrider::proxy {

@@ -1,4 +1,4 @@
-#include "proxy/layers/request_policy.h"
+#include "proxy/idempotency/request_policy.h"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "proxy/layers/response_buffer.h"
+#include "proxy/idempotency/response_buffer.h"
 
 namespace outrider::proxy {
 
