@@ -46,7 +46,7 @@ using enum Harm;
 using enum AlertRow::InCanaryPhase;
 using enum AlertRow::Check;
 
-// tests/docs/reference.py turns this table into the end of docs/reference/alerts.md.
+// tests/docs/reference.py turns this table into the end of docs/alerts.md.
 // clang-format off
 inline constexpr AlertRow kRows[] = {
     // id                                 harm         if severe  canary       check       grace

@@ -1,5 +1,5 @@
 // The memory budget: tracks the memory and upstream sockets used by all connections and requests in the
-// process. docs/explanations/limits.md explains the rules.
+// process. docs/limits.md explains the rules.
 //
 // Each loop has a Budget, and the budgets of all workers count against one Budget::Shared. Code that holds
 // memory accounts for it with a Charge, which never fails. The limit is checked only when new work is

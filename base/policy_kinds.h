@@ -1,5 +1,5 @@
 // Defines the enums that both the settings and the algorithms need, because config/ and the algorithms may
-// not include each other. docs/reference/configuration.md explains each value.
+// not include each other. docs/settings/README.md explains each value.
 #pragma once
 
 #include <cstdint>

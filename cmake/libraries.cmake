@@ -1,5 +1,5 @@
 # Checks the compiler and finds all libraries. A single error lists everything that is missing.
-# docs/guides/install.md documents the same requirements.
+# docs/install.md documents the same requirements.
 include(CheckCXXSymbolExists)
 find_package(PkgConfig REQUIRED)
 find_package(Threads REQUIRED)
@@ -88,7 +88,7 @@ endif()
 if(missing)
   if(NOT known_system)
     set(advice "Install them with their development files, and name any unusual prefix in CMAKE_PREFIX_PATH; \
-see docs/guides/install.md. Without them, scripts/demo, scripts/test and scripts/package use Docker or Podman.")
+see docs/install.md. Without them, scripts/demo, scripts/test and scripts/package use Docker or Podman.")
   else()
     set(advice "Run scripts/setup to install them.")
   endif()

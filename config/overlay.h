@@ -1,5 +1,5 @@
 // Combines a sidecar's local config file with a config version, which is the set of routes and clusters that
-// a rollout distributes to all sidecars of a service (docs/guides/rollouts.md). The version's routes and
+// a rollout distributes to all sidecars of a service (docs/rollouts.md). The version's routes and
 // clusters replace those of the file. All other sections of the file are kept.
 //
 // In addition to the problems that `validate` finds, these are errors:

@@ -1,5 +1,5 @@
 // Implements the safety checks for config changes: finds the protections that are lost when new routes and
-// clusters replace old ones, in a rollout (docs/reference/rollouts.md) or a reload. There is one check for
+// clusters replace old ones, in a rollout (docs/rollouts.md) or a reload. There is one check for
 // each protection that a change must not remove by accident: the list of allowed callers, the idempotency
 // keys, and the placement of keys on shards.
 //

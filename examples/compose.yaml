@@ -1,5 +1,5 @@
 # A sample service behind Outrider, with PostgreSQL as the store for idempotency keys.
-# See docs/guides/compose.md for how to run it.
+# See docs/hosts.md for how to run it.
 services:
   # Replace this service with yours. Do not publish its ports, or clients could bypass Outrider.
   app:

@@ -1,5 +1,5 @@
 // The access log's response flags, named as in Envoy where Envoy has them. They give the reasons for an
-// exchange's outcome, and an exchange may carry several. docs/reference/access-log.md explains each to users.
+// exchange's outcome, and an exchange may carry several. docs/logs-and-traces.md explains each to users.
 #pragma once
 
 #include <array>

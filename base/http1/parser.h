@@ -3,7 +3,7 @@
 // UTF-8 in the query.
 //
 // This is a pull parser without side effects: step() takes bytes, returns what it found, and never calls
-// back. Ambiguous input is an error and is never repaired (docs/explanations/http.md has the table).
+// back. Ambiguous input is an error and is never repaired (docs/http.md has the table).
 //
 // Memory: a head (the start line and headers) that arrives in one piece is parsed in place. Only an
 // unfinished head is copied into the parser, and that copy is freed when the head ends. An idle parser holds

@@ -1,5 +1,5 @@
 // Enforces the limits on a client's HTTP/2 connection that nghttp2 does not provide. Pure: time is an
-// argument. docs/explanations/http2.md has the table.
+// argument. docs/http2.md has the table.
 #pragma once
 
 #include <array>

@@ -1,5 +1,5 @@
 // The server's end of an HTTP/2 connection. Every connection starts as HTTP/1.1, and hands its socket over
-// when ALPN or the preface selects HTTP/2. docs/explanations/http2.md lists the limits.
+// when ALPN or the preface selects HTTP/2. docs/http2.md lists the limits.
 //
 // Invariants:
 //   * REFUSED_STREAM, or an id above GOAWAY's last, means that no handler saw the request

@@ -1,4 +1,4 @@
-// Defines the TLS options and failures that the rest of the program sees. docs/guides/tls.md explains them
+// Defines the TLS options and failures that the rest of the program sees. docs/tls.md explains them
 // to users.
 #pragma once
 

@@ -1,5 +1,5 @@
 // Compares the sidecars of one Deployment or StatefulSet to find problems that no single sidecar can detect.
-// docs/reference/check.md lists the checks. The code tolerates input of any shape, and does no I/O.
+// docs/inject.md lists the checks. The code tolerates input of any shape, and does no I/O.
 #pragma once
 
 #include <cstdint>

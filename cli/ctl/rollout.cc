@@ -46,7 +46,7 @@ struct RolloutArguments {
     std::optional<std::uint64_t> number;  // history N, undo --to N
 };
 
-// docs/reference/ctl.md lists these codes.
+// docs/control-plane-api.md lists these codes.
 int exit_code_for(Command::Outcome outcome) {
     if (outcome == Command::Outcome::kDone) return 0;
     return outcome == Command::Outcome::kPartial ? kExitPartial : 1;

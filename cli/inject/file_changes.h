@@ -2,7 +2,7 @@
 //
 // Tables merge by key. Routes, clusters and listeners merge by name. Any other value replaces the generated
 // one. A new route to the application inherits the idempotency and leader guard settings;
-// docs/reference/inject.md has the rules. In the results, each dollar sign in the user's text is written as a
+// docs/inject.md has the rules. In the results, each dollar sign in the user's text is written as a
 // TOML escape sequence, so that envsubst and Flux do not expand it.
 #pragma once
 

@@ -1,5 +1,5 @@
 // Implements `outrider inject`, which adds the sidecar to the workloads in a set of Kubernetes manifests.
-// docs/reference/inject.md has the rules. For each workload, plan.h makes the decisions, and the other steps
+// docs/inject.md has the rules. For each workload, plan.h makes the decisions, and the other steps
 // apply them to the parsed objects. yaml_editor.h then writes the changed values back into the original text.
 //
 // Invariants:

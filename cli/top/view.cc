@@ -252,7 +252,7 @@ void add_rejected_retries(Screen& out, std::string_view route, const Overview& k
     const std::string stored_errors =
         "If the service reports errors such as an expired token in a 200, a 302 or a 500, Outrider stores "
         "them as results and rejects the corrected retry. Make the service send a 4xx before it executes "
-        "anything (docs/guides/graphql.md).";
+        "anything (docs/tokens-and-graphql.md).";
 
     if (other_credentials != 0) {
         out.push_back(
@@ -263,7 +263,7 @@ void add_rejected_retries(Screen& out, std::string_view route, const Overview& k
             advise("Headers compared for the latest one: " + fields);
         advise(
             "If clients refresh their token between retries, set idempotency.scope to a verified header that "
-            "identifies the user (docs/guides/token-refresh.md).");
+            "identifies the user (docs/tokens-and-graphql.md).");
         advise(stored_errors);
     }
     if (reused != 0) {

@@ -1,4 +1,4 @@
-// Checks the routes that have a previous_store (docs/guides/move-key-store.md).
+// Checks the routes that have a previous_store (docs/move-key-store.md).
 #pragma once
 
 #include <string>

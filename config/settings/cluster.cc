@@ -23,7 +23,7 @@ void describe(FieldVisitor& v, HealthSettings& s) {
             {.doc = "The type of check. `http` sends a GET request and expects `expect_status`. `grpc` calls "
                     "`grpc.health.v1.Health/Check` and expects `SERVING`. `tcp` only opens a connection, so "
                     "it does not detect a hung process. A single-threaded server with slow requests [needs "
-                    "`tcp`](../explanations/resilience.md#health-checks-and-outlier-detection)."});
+                    "`tcp`](../load-balancing.md#health-checks-and-outlier-detection)."});
     v.field(
         "path", s.path, parse_path_and_query,
         {.values = "a path, with or without a query",
@@ -68,7 +68,7 @@ void describe(FieldVisitor& v, HealthSettings& s) {
             {.unset = "500 ms plus (`unhealthy_after` − 1) × `interval`, at most 5 s",
              .doc = "The timeout for the whole check. An endpoint that responds within it keeps its traffic "
                     "and its leadership, however slow it is. If the timeout is longer than `interval`, "
-                    "[checks overlap](../explanations/resilience.md#slow-endpoints)."});
+                    "[checks overlap](../load-balancing.md#slow-endpoints)."});
     v.field("unhealthy_after", s.unhealthy_after, {1, 100},
             {.doc = "The number of consecutive failures that make an endpoint unhealthy. Detection takes "
                     "about `unhealthy_after` × `interval`. With 1, a single lost packet can be enough."});
@@ -80,7 +80,7 @@ void describe(FieldVisitor& v, HealthSettings& s) {
     v.field("prober", s.prober, kProbers,
             {.doc = "Which sidecars run the checks. With `all`, each sidecar runs its own. With "
                     "`shared`, [one sidecar checks on behalf of its whole "
-                    "service](../explanations/gossip.md#shared-health-checks), which requires `[gossip]` and "
+                    "service](../service-discovery.md#shared-health-checks), which requires `[gossip]` and "
                     "`node.service`."});
 }
 
@@ -110,7 +110,7 @@ void describe(FieldVisitor& v, LimitSettings& s) {
         {.doc = "The maximum number of connections to all endpoints together. Use it to protect an upstream "
                 "that needs a process or thread per connection. Requests wait while all connections are in "
                 "use. The effective limit cannot be lower than the number of workers. HTTP/2 connections of "
-                "NTLM clients are [counted separately](../explanations/http2.md#http2-to-upstreams)."});
+                "NTLM clients are [counted separately](../http2.md#http2-to-upstreams)."});
     v.field("max_pending", s.max_pending, {0, 1'000'000},
             {.doc = "The maximum number of requests that wait for a connection or an endpoint. A longer "
                     "queue rides out longer pauses, but some clients may give up before their turn."});
@@ -123,7 +123,7 @@ void describe(FieldVisitor& v, LimitSettings& s) {
                 "counts toward the route's `timeout`, and `max_pending` limits how many requests wait. To "
                 "hide restarts, set it longer than your service takes to start, if your clients wait that "
                 "long. With `\"0s\"`, requests get 503 immediately, and a listener that serves only your "
-                "service [closes its port](../guides/client-failover.md) while the service's port is closed. "
+                "service [closes its port](../restarts.md) while the service's port is closed. "
                 "With `panic_percent`, it has no effect unless the cluster has no endpoints at all."});
 }
 
@@ -142,7 +142,7 @@ void describe(FieldVisitor& v, PipeliningSettings& s) {
                 "requests queued behind it are resent once, and new requests use other connections."});
     v.field("trust_order", s.trust_order,
             {.doc = "Pipelines requests even if the endpoint does not [echo their "
-                    "`X-Request-Id`](../guides/pipelining.md#echo-the-request-id). **If the endpoint then "
+                    "`X-Request-Id`](../pipelining.md#echo-the-request-id). **If the endpoint then "
                     "responds out of order, clients get each other's responses.**"});
 }
 
@@ -164,23 +164,22 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
          .values = "`\"dns:NAME:PORT\"`, `\"registry:SERVICE\"`, `\"gossip:SERVICE\"`, "
                    "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
          .doc = "Finds the endpoints by service discovery. `dns:` uses every A and AAAA record of a name, "
-                "[refreshed every 5 s](../explanations/resilience.md#dns-resolution). `kubernetes:` uses the "
+                "[refreshed every 5 s](../load-balancing.md#dns-resolution). `kubernetes:` uses the "
                 "ready "
                 "pods of a [Kubernetes "
-                "Service](../guides/kubernetes.md#call-another-service-with-service-discovery). "
+                "Service](../kubernetes.md#call-another-service-with-service-discovery). "
                 "`registry:` and `gossip:` use the ready sidecars of a service, and require `[control]` and "
                 "`[gossip]` respectively."});
-    v.field(
-        "protocol", s.protocol, kProtocols,
-        {.doc = "The HTTP version that the endpoints speak. With `http2`, one client's requests [share a "
-                "connection](../explanations/http2.md#http2-to-upstreams). gRPC calls always use HTTP/2."});
+    v.field("protocol", s.protocol, kProtocols,
+            {.doc = "The HTTP version that the endpoints speak. With `http2`, one client's requests [share a "
+                    "connection](../http2.md#http2-to-upstreams). gRPC calls always use HTTP/2."});
     v.field(
         "reuse", s.reuse, kReuses,
         {.doc = "Whether different clients share upstream connections. With `auto`, an HTTP/1.1 connection "
                 "to loopback or a Unix socket [serves only one client "
-                "connection](../explanations/http.md#upstream-connection-reuse), unless the cluster "
+                "connection](../http.md#upstream-connection-reuse), unless the cluster "
                 "uses pipelining, and an HTTP/2 connection carries [one client at a "
-                "time](../explanations/http2.md#http2-to-upstreams). With `always`, all clients share "
+                "time](../http2.md#http2-to-upstreams). With `always`, all clients share "
                 "connections. "
                 "That is faster for clients that reconnect for each request, but your service must not keep "
                 "per-connection state, and with HTTP/2 one client can make the requests of others fail."});
@@ -190,12 +189,12 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                     "`round-robin` evens out the number of requests, but not the work. `maglev` uses "
                     "consistent hashing to send requests with the same `hash_key` to the same endpoint. "
                     "Requests without such a key mostly [avoid an endpoint that keeps "
-                    "failing](../explanations/resilience.md#failing-endpoints)."});
+                    "failing](../load-balancing.md#failing-endpoints)."});
     v.field("hash_key", s.hash_key, parse_hash_key,
             {.unset = "none",
              .values = "`header:NAME`, `query:NAME`, `cookie:NAME`, `path`, `path:N`, `source`, `caller`",
              .doc = "The request value to hash. Required with `balance = \"maglev\"`. `path:N` is one path "
-                    "segment, as in [`ranges`](config-route.md#sharding-by-key-range-ranges), and `source` "
+                    "segment, as in [`ranges`](route.md#sharding-by-key-range-ranges), and `source` "
                     "is the client's address."});
     v.field(
         "connect_timeout", s.connect_timeout, {1ms, 24h},
@@ -204,14 +203,14 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
              "or waits for one (`limits.hold`). Outrider keeps trying the last remaining endpoint until 5 s "
              "have passed without a successful connection or a response. Linux resends a lost SYN after 1 s, "
              "so with a shorter timeout, one lost packet looks like a dead endpoint. Requests [wait "
-             "longer](../explanations/http2.md#http2-to-upstreams) for a busy HTTP/2 server."});
+             "longer](../http2.md#http2-to-upstreams) for a busy HTTP/2 server."});
     v.optional_field(
         "read_timeout", s.read_timeout,
         {.unset = "unset: 5m, but none for gRPC calls",
          .doc = "How long the upstream may stay silent while Outrider waits for a response, or "
                 "may go without reading any of the request. When it expires, the client gets "
                 "504, or the response is aborted if it has already started. `\"0s\"` disables "
-                "it. The default does not apply to [gRPC calls](../guides/grpc.md#timeouts-and-deadlines)."},
+                "it. The default does not apply to [gRPC calls](../http2.md#timeouts-and-deadlines)."},
         Range<Duration>{0s, 24h});
     v.field("idle_timeout", s.idle_timeout, {1ms, 24h},
             {.doc = "How long an idle upstream connection stays open. Keep it below the upstream's own "
@@ -228,7 +227,7 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                 "clusters of identical endpoints. Keep 0 if using a bad endpoint is worse than using none."});
     v.field("tls", s.tls, kTlsModes,
             {.values = "`off`, `mutual`, `public`",
-             .doc = "Whether to connect with [TLS](../guides/tls.md). Required for port 443. `mutual` (mTLS) "
+             .doc = "Whether to connect with [TLS](../tls.md). Required for port 443. `mutual` (mTLS) "
                     "trusts `ca` and "
                     "presents this sidecar's certificate. `public` trusts the system's root certificates. "
                     "With `public`, if the client's `Host` is `localhost` or an IP address, Outrider "
@@ -245,18 +244,17 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
              "The path to the root certificates that sign this cluster's server certificates. They replace "
              "the system's root certificates, or those in `[tls]`. Outrider rereads the file every 5 s."});
     v.optional_table("health", s.health,
-                     {.doc = "Runs [health checks](config-cluster.md#health-checks-health) against each "
+                     {.doc = "Runs [health checks](cluster.md#health-checks-health) against each "
                              "endpoint. Unhealthy endpoints get no requests."});
     v.optional_table("outlier", s.outlier,
-                     {.doc = "Enables [outlier detection](config-cluster.md#outlier-detection-outlier), "
+                     {.doc = "Enables [outlier detection](cluster.md#outlier-detection-outlier), "
                              "which temporarily ejects an endpoint when requests to it fail."});
     v.table("limits", s.limits,
-            {.doc = "The [circuit breaker limits](config-cluster.md#circuit-breaker-limits-limits) on the "
+            {.doc = "The [circuit breaker limits](cluster.md#circuit-breaker-limits-limits) on the "
                     "cluster's load."});
-    v.optional_table(
-        "pipelining", s.pipelining,
-        {.doc = "Enables [pipelining](config-cluster.md#pipelining-pipelining), in which requests "
-                "share connections to an endpoint."});
+    v.optional_table("pipelining", s.pipelining,
+                     {.doc = "Enables [pipelining](cluster.md#pipelining-pipelining), in which requests "
+                             "share connections to an endpoint."});
     v.deprecated("channel");
 }
 

@@ -30,22 +30,24 @@ void describe(FieldVisitor& v, ControlClientSettings& s) {
                     "need different prefixes."});
     v.list("rollout_keys", s.rollout_keys, parse_public_key, {0, 8},
            {.values = "public keys from `outrider ctl rollout keygen`",
-            .doc = "The sidecar accepts only [config versions signed](signed-versions.md) with one of these "
+            .doc = "The sidecar accepts only [config versions signed](../rollouts.md) with one of these "
                    "keys, and then also accepts them over gossip."});
-    v.list("secret", s.secrets, parse_secret, {1, kSecretsMax},
-           {.unset = "none",
-            .values = "secrets of 32 to 256 characters",
-            .secret = true,
-            .or_string = true,
-            .doc = "The [control plane's secret](control-plane.md#the-secret), as a string or a list. Each "
-                   "control-plane node must know one of the listed secrets."});
-    v.field(
-        "tls", s.tls, kControlTlsModes,
-        {.unset = "`\"secret\"` if `secret` is set, otherwise `\"off\"`",
-         .doc = "How to encrypt connections. `secret` uses [TLS with a key derived from the "
-                "secret](control-plane.md#encryption-with-the-secret), and needs no certificates. `mutual` "
-                "([mTLS](../guides/control-plane-tls.md)) trusts `tls.ca` and presents this sidecar's "
-                "certificate. `public` trusts the system's root certificates. `off` uses plain text."});
+    v.list(
+        "secret", s.secrets, parse_secret, {1, kSecretsMax},
+        {.unset = "none",
+         .values = "secrets of 32 to 256 characters",
+         .secret = true,
+         .or_string = true,
+         .doc =
+             "The [control plane's secret](../control-plane-api.md#the-secret), as a string or a list. Each "
+             "control-plane node must know one of the listed secrets."});
+    v.field("tls", s.tls, kControlTlsModes,
+            {.unset = "`\"secret\"` if `secret` is set, otherwise `\"off\"`",
+             .doc = "How to encrypt connections. `secret` uses [TLS with a key derived from the "
+                    "secret](../control-plane-api.md#encryption-with-the-secret), and needs no certificates. "
+                    "`mutual` "
+                    "([mTLS](../control-plane-operations.md)) trusts `tls.ca` and presents this sidecar's "
+                    "certificate. `public` trusts the system's root certificates. `off` uses plain text."});
     v.field("server_name", s.server_name, tls::parse_server_name,
             {.unset = "each endpoint's host",
              .values = "a DNS name, IP address or SPIFFE ID",
@@ -89,21 +91,22 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
             .or_string = true,
             .doc = "The shared secret with which members authenticate each other, as a string or a list. Two "
                    "members need only one secret in common, so you can [rotate it with "
-                   "reloads](leadership.md#changing-a-running-group)."});
+                   "reloads](../leader-election.md#changing-a-running-group)."});
     v.field("tls", s.tls, kGroupTlsModes,
-            {.doc = "How members [forward requests](forwarding.md) that arrived in plain text. `secret` uses "
+            {.doc = "How members [forward requests](../leader-election.md) that arrived in plain text. "
+                    "`secret` uses "
                     "TLS with a key that is derived from the group's secret. `off` uses plain text, for a "
                     "service mesh that cannot pass TLS on an HTTP port."});
     v.field("standby", s.standby, kStandbys,
             {.doc = "With `hot`, your service runs on every replica. With `cold`, it runs only on the "
-                    "leader, as a singleton under [`outrider exec`](../guides/exec.md)."});
+                    "leader, as a singleton under [`outrider exec`](../singletons.md)."});
     v.field(
         "lease", s.lease, {1s, 5min},
         {.unset = "`\"5s\"`, or `\"15s\"` with `backend = \"kubernetes\"`",
          .doc =
              "How long a leader's lease lasts. After this time, a dead leader is replaced, and a leader that "
              "cannot reach a majority steps down. A [shorter "
-             "lease](leadership.md#choosing-the-lease-duration) makes "
+             "lease](../leader-election.md#choosing-the-lease-duration) makes "
              "failover faster, but a slow network, disk or machine can then cost the leader its leadership. "
              "The control plane waits at least 2 s. Only a Kubernetes Lease can be longer than 1 minute."});
     v.field("hold", s.hold, {1s, 5min},
@@ -114,17 +117,18 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
     v.field("reads", s.reads, kReads,
             {.doc = "Which replicas serve GET and HEAD requests on guarded routes. `followers` spreads them "
                     "over all replicas, provided that your service [reports its replication "
-                    "position](leadership.md#reads-from-followers)."});
-    v.field("max_staleness", s.max_staleness, {100ms, 5min},
-            {.doc = "How far a follower may lag behind the leader, if your service reports its replication "
-                    "position. A member that lags further serves no reads and [does not run for "
-                    "election](leadership.md#replication-lag). Each follower polls the leader four times "
-                    "per `max_staleness`, so a shorter time causes more messages."});
+                    "position](../leader-election.md#reads-from-followers)."});
+    v.field(
+        "max_staleness", s.max_staleness, {100ms, 5min},
+        {.doc = "How far a follower may lag behind the leader, if your service reports its replication "
+                "position. A member that lags further serves no reads and [does not run for "
+                "election](../leader-election.md#replication-lag). Each follower polls the leader four times "
+                "per `max_staleness`, so a shorter time causes more messages."});
     v.field("backend", s.backend, kLeadershipBackends,
             {.doc = "What decides the election. With `members`, three or five members vote among themselves. "
                     "The other two backends support groups of any size: `control` uses the [control "
-                    "plane](config-control.md), and `kubernetes` uses a [Kubernetes "
-                    "Lease](leadership.md#kubernetes-lease-backend) that is named after the group."});
+                    "plane](control.md), and `kubernetes` uses a [Kubernetes "
+                    "Lease](../leader-election.md#kubernetes-lease-backend) that is named after the group."});
 
     // The Kubernetes backend does not support the next two settings, but they still count as known for that
     // backend. The user then gets an explanation from rules/leadership.cc instead of "unknown key".
@@ -134,7 +138,7 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
         {.unset = "none",
          .known = knows_partitions,
          .doc =
-             "The number of [partitions](../explanations/partitions.md#partitions), each "
+             "The number of [partitions](../leader-election.md#partitions), each "
              "of which has its own leader. It cannot be changed later. Only with `backend = \"control\"`."});
     v.field("partition_by", s.partition_by, parse_ranges_key,
             {.unset = "required with `partitions`",
@@ -155,7 +159,7 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
           {.unset = "none",
            .values = "a table like `members`",
            .doc = "The old value of `members`, while you [change the members of a running "
-                  "group](../guides/change-members.md). Remove it after the change has settled."});
+                  "group](../change-members.md). Remove it after the change has settled."});
 }
 
 }  // namespace outrider::config

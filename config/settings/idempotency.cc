@@ -42,13 +42,12 @@ Result<PostgresUrl> parse_postgres_store_url(std::string_view text) {
 }  // namespace
 
 void describe(FieldVisitor& v, IdempotencySettings& s) {
-    v.list(
-        "key", s.key, parse_key_part, {1, 4},
-        {.values = "sources: `header:NAME`, `query:NAME`, `json:POINTER`",
-         .doc = "[Where to read the idempotency key](../guides/webhooks.md#configure-the-event-id). Several "
-                "values are combined into one key, and each must be 1 to 255 bytes long. `json:/id` is a "
-                "JSON pointer (RFC 6901) to a string or number in the body. `Host` and message framing "
-                "headers are not allowed."});
+    v.list("key", s.key, parse_key_part, {1, 4},
+           {.values = "sources: `header:NAME`, `query:NAME`, `json:POINTER`",
+            .doc = "[Where to read the idempotency key](../webhooks.md#configure-the-event-id). Several "
+                   "values are combined into one key, and each must be 1 to 255 bytes long. `json:/id` is a "
+                   "JSON pointer (RFC 6901) to a string or number in the body. `Host` and message framing "
+                   "headers are not allowed."});
     v.field("header", s.header, parse_key_header,
             {.unset = "none",
              .values = "a header name",
@@ -56,9 +55,9 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
                     "[\"header:NAME\"]`."});
     v.field("mode", s.mode, kKeyModes,
             {.doc = "How Outrider recognizes duplicates. `request` is for clients that retry a request byte "
-                    "for byte. [`webhook`](../guides/webhooks.md) compares neither credentials nor bodies, "
+                    "for byte. [`webhook`](../webhooks.md) compares neither credentials nor bodies, "
                     "keeps a key only after a 2xx response, and replays only the status. "
-                    "[`content`](../guides/double-clicks.md) adds content-based deduplication: a POST "
+                    "[`content`](../duplicates.md) adds content-based deduplication: a POST "
                     "without an idempotency key is identified by its content."});
     v.field("require", s.require,
             {.doc = "With `true`, a request without an idempotency key gets 400. With `false`, it is "
@@ -71,16 +70,17 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
          .values = "HTTP methods",
          .given = &s.methods_given,
          .doc = "The methods to protect; other methods are forwarded without protection, even with a key. "
-                "The default leaves out [PUT and DELETE](config-idempotency.md#put-and-delete) for "
+                "The default leaves out [PUT and DELETE](idempotency.md#put-and-delete) for "
                 "webhooks, and for a key in the query, in the body or in several parts. Your list replaces "
                 "the default, except that an exactly-once route also [protects an unlisted PUT or "
-                "DELETE](marks.md#exactly-once-routes). Listing a safe method, such as GET, only wastes "
+                "DELETE](../exactly-once.md#exactly-once-routes). Listing a safe method, such as GET, only "
+                "wastes "
                 "space in the store, and causes a warning."});
     v.list("scope", s.scope, parse_scope_entry, {0, 8},
            {.values = "entries: `credentials`, `header:NAME`, `query:NAME`, `source`, `caller`",
             .doc = "The request values that **identify the caller**. A response is replayed only to a "
                    "request with the same values. Your list replaces the default. See [Key "
-                   "scope](config-idempotency.md#key-scope)."});
+                   "scope](idempotency.md#key-scope)."});
     v.list("cookies", s.cookies, parse_cookie_name, {1, 16},
            {.unset = "all",
             .values = "cookie names",
@@ -94,8 +94,8 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
          .doc =
              "Headers that may change between a request and its retry, such as a client's attempt counter. "
              "Outrider leaves them out when it [compares a retry's "
-             "headers](idempotency.md#other-headers), and in [content-based "
-             "deduplication](../explanations/request-comparison.md). Your service still receives them. "
+             "headers](../idempotency-rules.md#other-headers), and in [content-based "
+             "deduplication](../idempotency-rules.md). Your service still receives them. "
              "**Never list a header that distinguishes your callers,** because they could get each other's "
              "responses. Credentials, the headers in `scope`, `Host`, `X-Forwarded-Host` and `Content-Type` "
              "cannot be ignored. Not for `mode = \"webhook\"`."});
@@ -110,14 +110,13 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("store", s.store, parse_name,
             {.required = "store = \"local\", a [store.local]",
              .values = "a store name",
-             .doc = "The [key store](config-store.md) for this route."});
-    v.field(
-        "previous_store", s.previous_store, parse_name,
-        {.unset = "none",
-         .values = "a store name",
-         .doc = "The store that this route used before `store`, while you [move to another key "
-                "store](../guides/move-key-store.md). Outrider checks and records each idempotency key in "
-                "both stores, so both must be available."});
+             .doc = "The [key store](store.md) for this route."});
+    v.field("previous_store", s.previous_store, parse_name,
+            {.unset = "none",
+             .values = "a store name",
+             .doc = "The store that this route used before `store`, while you [move to another key "
+                    "store](../move-key-store.md). Outrider checks and records each idempotency key in "
+                    "both stores, so both must be available."});
     // If the two stores have different default namespaces, print the empty one. The other one would apply to
     // both stores when the output is read again.
     const bool only_store_has_namespace =
@@ -129,7 +128,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
          .values = "up to 253 letters, digits, `_`, `.`, `-`",
          .doc =
              "Routes and sidecars with the same store and namespace [share their "
-             "keys](idempotency.md#key-namespaces). A `redis` or `postgres` store requires "
+             "keys](../idempotency-rules.md#key-namespaces). A `redis` or `postgres` store requires "
              "either this setting or `node.service`. It is also required if routes that share a store differ "
              "in their listener, clusters or `match.headers`. An empty string selects the default."});
     v.field("in_flight", s.in_flight, kInFlights,
@@ -144,7 +143,8 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
         "max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
         {.doc =
              "How much of a request body Outrider buffers before it forwards the request. A larger body is "
-             "[streamed](idempotency.md#large-uploads), and its retry is compared in full before the "
+             "[streamed](../idempotency-rules.md#large-uploads), and its retry is compared in full before "
+             "the "
              "response is replayed. If the route reads a `json:` key, a larger JSON body gets 413 and a "
              "compressed one gets 400, unless it is a webhook. Each in-flight request with a key can use "
              "this much memory. With `mode = \"webhook\"`, the default is 16MiB."});
@@ -165,7 +165,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
          .doc = "What happens to a retry when the outcome of the original request is unknown, for example "
                 "after a crash or a broken connection. `reject` returns 409. `reexecute` executes the "
                 "request, **possibly for the second time**. `exactly-once` executes it only if the original "
-                "did not commit. See [Unknown outcomes](config-idempotency.md#unknown-outcomes)."});
+                "did not commit. See [Unknown outcomes](idempotency.md#unknown-outcomes)."});
     v.list(
         "not_executed", s.not_executed, parse_not_executed, {0, 256},
         {.values = "entries: statuses from 300 to 599, `\"NNN+retry-after\"`, `\"4xx\"`, `\"5xx\"`, gRPC "
@@ -175,7 +175,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
          .doc =
              "The statuses that mean that **the request had no effect**. Outrider does not store such a "
              "response; it releases the key, and the next retry is executed. Your list replaces the default. "
-             "See [Statuses that release a key](config-idempotency.md#statuses-that-release-a-key)."});
+             "See [Statuses that release a key](idempotency.md#statuses-that-release-a-key)."});
     v.field("policy_url", s.policy_url, parse_policy_url,
             {.values = "an `http` or `https` URL",
              .doc = "The URL of your published idempotency policy. Every error response about an idempotency "
@@ -190,15 +190,14 @@ void describe(FieldVisitor& v, StoreSettings& s) {
         s.kind = is_for_postgres(*text) ? StoreKind::kPostgres : StoreKind::kRedis;
     v.field("kind", s.kind, kStoreKinds,
             {.unset = "inferred from the scheme of `url`; required without `url`",
-             .doc = "The [type of store](config-store.md#choosing-a-store), which determines what failures "
+             .doc = "The [type of store](store.md#choosing-a-store), which determines what failures "
                     "the keys survive and which sidecars share them."});
     const bool redis = s.kind == StoreKind::kRedis;
     const bool log = s.kind == StoreKind::kLog;
     const bool shared = is_shared(s.kind);
     const Notes url{
         .unset = "required with `redis` and `postgres`",
-        .values =
-            "a [PostgreSQL URL](config-store.md#postgresql-urls) or [Redis URL](config-store.md#redis-urls)",
+        .values = "a [PostgreSQL URL](store.md#postgresql-urls) or [Redis URL](store.md#redis-urls)",
         .shown = shared,
         .doc =
             "The address of the PostgreSQL database, of the Redis server, or of the Redis Sentinels that "
@@ -267,7 +266,7 @@ void describe(FieldVisitor& v, StoreSettings& s) {
         "wait_replicas", s.wait_replicas, {0, 16},
         {.shown = redis,
          .doc = "Only for `redis`. Outrider forwards a request only after this many [Redis "
-                "replicas](../guides/idempotency-redis.md#redis-replication) have its key. If fewer confirm "
+                "replicas](../redis.md#redis-replication) have its key. If fewer confirm "
                 "within "
                 "`operation_timeout`, that counts as a store failure, and the route's `on_store_error` "
                 "applies. With two replicas, use 1, so that new keys are still accepted after a failover."});
@@ -304,8 +303,8 @@ void describe(FieldVisitor& v, StoreSettings& s) {
          .doc = "Only for `memory` and `log`. The maximum memory for the store. A `memory` store keeps all "
                 "keys and responses there; a `log` store keeps an index and the newest keys. The default is "
                 "lower if the process has a [memory "
-                "limit](../explanations/limits.md#how-the-memory-limit-is-divided). See "
-                "[how to size a store](../guides/idempotency-keys.md#size-the-key-store), which "
+                "limit](../limits.md#how-the-memory-limit-is-divided). See "
+                "[how to size a store](../key-stores.md#size-the-key-store), which "
                 "also explains what a full store evicts."});
     v.field("max_waiting", s.max_waiting, {0, 1'000'000},
             {.doc = "The maximum number of duplicates, across the whole process, that may wait for their "

@@ -32,7 +32,7 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
                              "of the request body for this long gets 408, and a client that reads none of a "
                              "pending response is disconnected. The timeout drops to 10 s while the memory "
                              "budget or the cluster's `limits` are keeping other requests out. The default "
-                             "does not apply to [gRPC calls](../guides/grpc.md#timeouts-and-deadlines)."},
+                             "does not apply to [gRPC calls](../http2.md#timeouts-and-deadlines)."},
                      kClientTimeout);
     v.optional_field(
         "min_body_rate", s.min_body_rate,
@@ -71,26 +71,26 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
         "max_streams", s.max_streams, {1, 100'000},
         {.doc = "The maximum number of concurrent requests on one HTTP/2 connection. At the limit, a client "
                 "waits or opens another connection. The [memory "
-                "budget](../explanations/limits.md#memory-budget) "
+                "budget](../limits.md#memory-budget) "
                 "limits the total number of streams across all connections."});
     v.list("trust_forwarded", s.trusted_networks, parse_network, {0, 256},
            {.values = "networks (`\"10.0.0.0/8\"`), addresses or `\"unix:\"`",
             .or_boolean = &s.trust_forwarded,
-            .doc = "The trusted proxies, whose [forwarding headers](config-listener.md#forwarding-headers) "
+            .doc = "The trusted proxies, whose [forwarding headers](listener.md#forwarding-headers) "
                    "Outrider uses itself and also passes on. List your load balancers to trust only their "
                    "`X-Forwarded-For`, `X-Forwarded-Proto` and trace sampling decision. `true` trusts all "
                    "forwarding headers, and `Outrider-*` headers, from every client."});
     v.list("pass_forwarded", s.passed_networks, parse_network, {0, 256},
            {.values = "networks, addresses or `\"unix:\"`",
             .or_boolean = &s.pass_forwarded,
-            .doc = "The peers whose [forwarding headers](config-listener.md#forwarding-headers) all reach "
+            .doc = "The peers whose [forwarding headers](listener.md#forwarding-headers) all reach "
                    "your service as they were received. Outrider passes these headers on, but does not trust "
                    "them itself. Your list replaces the default."});
     v.optional_field(
         "normalize_path", s.normalize_path,
         {.unset = "unset: only ambiguous paths",
          .doc = "Whether to normalize request paths. By default, Outrider [forwards a path "
-                "unchanged](../explanations/http.md#path-normalization) unless your service could interpret "
+                "unchanged](../http.md#path-normalization) unless your service could interpret "
                 "it as a path of another route. `true` normalizes every path, and rejects "
                 "escaped slashes and paths that could bypass a guard. `false` forwards every path unchanged, "
                 "so a client can bypass "
@@ -100,9 +100,9 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
         {.doc = "Whether to keep serving a client that closes only its sending side (`shutdown(SHUT_WR)`, "
                 "`nc -N`). With `true`, the client still gets its responses. With `false`, it gets a "
                 "response only if that response starts within 1 s, because a half-close looks the same as a "
-                "[client that has given up](../explanations/http.md#client-disconnects)."});
+                "[client that has given up](../http.md#client-disconnects)."});
     v.field("tls", s.tls, kTlsModes,
-            {.doc = "Whether clients connect with [TLS](../guides/tls.md). `mutual` requires a client "
+            {.doc = "Whether clients connect with [TLS](../tls.md). `mutual` requires a client "
                     "certificate (mTLS). `optional` also accepts plain text, for use while you migrate to "
                     "mTLS. `public` is TLS without a client certificate."});
 }

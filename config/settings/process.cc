@@ -30,10 +30,10 @@ void describe(FieldVisitor& v, NodeSettings& s) {
             {.unset = "none",
              .values = "a directory path",
              .doc = "The sidecar's state directory, which cannot be shared. The sidecar [remembers its key "
-                    "stores](../guides/move-key-store.md#refuse-to-start-without-a-store) there. Required "
-                    "for [leader election](config-leadership.md) with `backend = \"members\"`, which stores "
+                    "stores](../move-key-store.md#refuse-to-start-without-a-store) there. Required "
+                    "for [leader election](leadership.md) with `backend = \"members\"`, which stores "
                     "the highest fencing token there. With `[control]`, the sidecar also keeps its latest "
-                    "[config versions](rollouts.md#what-a-sidecar-serves) there. On Kubernetes, an "
+                    "[config versions](../rollouts.md#what-a-sidecar-serves) there. On Kubernetes, an "
                     "`emptyDir` volume is enough."});
 }
 
@@ -89,7 +89,7 @@ void describe(FieldVisitor& v, DrainSettings& s) {
             {.doc = "How long the sidecar keeps accepting requests after `SIGTERM`. During this time, "
                     "`/ready` returns 503 so that load balancers stop sending traffic. Too short a delay "
                     "loses requests; a longer one only slows down the shutdown. With [socket "
-                    "activation](../guides/systemd.md#zero-downtime-restarts-with-socket-activation), there "
+                    "activation](../hosts.md#zero-downtime-restarts-with-socket-activation), there "
                     "is no delay."});
     v.field("timeout", s.timeout, {0s, 24h},
             {.doc = "How long in-flight requests may take to finish after the delay, before they are "

@@ -26,14 +26,12 @@ void describe(FieldVisitor& v, MatchSettings& s) {
             {.unset = "any",
              .doc = "The request's host, ignoring port and case. `\"*.example.com\"` matches subdomains at "
                     "any depth, but not `example.com` itself."});
-    v.field(
-        "path", s.path, parse_path,
-        {.unset = "any",
-         .values = "a path",
-         .doc =
-             "The whole path, without the query, in [normalized "
-             "form](../explanations/http.md#path-normalization). A "
-             "`{name}` segment is a [wildcard for one segment](../explanations/http.md#path-parameters)."});
+    v.field("path", s.path, parse_path,
+            {.unset = "any",
+             .values = "a path",
+             .doc = "The whole path, without the query, in [normalized "
+                    "form](../http.md#path-normalization). A "
+                    "`{name}` segment is a [wildcard for one segment](../http.md#path-parameters)."});
     v.field("path_prefix", s.path_prefix, parse_path,
             {.unset = "any",
              .values = "a path",
@@ -150,7 +148,7 @@ void describe(FieldVisitor& v, RouteSettings& s) {
              .doc = "The listener whose requests this route handles."});
     v.table("match", s.match,
             {.inlined = true,
-             .doc = "The [conditions](config-route.md#matching-requests-match) that a request must meet. A "
+             .doc = "The [conditions](route.md#matching-requests-match) that a request must meet. A "
                     "route without conditions matches every request."});
     v.field("cluster", s.clusters, parse_single_cluster,
             {.unset = "none",
@@ -160,20 +158,19 @@ void describe(FieldVisitor& v, RouteSettings& s) {
     v.tables("clusters", s.clusters, {1, 64},
              {.inlined = true,
               .shown = weighted,
-              .doc = "[Splits traffic](config-route.md#traffic-splitting-clusters) between several clusters, "
+              .doc = "[Splits traffic](route.md#traffic-splitting-clusters) between several clusters, "
                      "at random by weight."});
     v.optional_table("ranges", s.ranges,
                      {.inlined = true,
                       .doc = "Chooses a cluster by a [shard "
-                             "key](config-route.md#sharding-by-key-range-ranges) in the request."},
+                             "key](route.md#sharding-by-key-range-ranges) in the request."},
                      s.clusters);
     v.optional_table("respond", s.respond,
                      {.inlined = true,
-                      .doc = "Sends a [fixed response](config-route.md#fixed-responses-respond) without "
+                      .doc = "Sends a [fixed response](route.md#fixed-responses-respond) without "
                              "contacting a cluster."});
-    v.optional_table(
-        "redirect", s.redirect,
-        {.inlined = true, .doc = "Responds with a [redirect](config-route.md#redirects-redirect)."});
+    v.optional_table("redirect", s.redirect,
+                     {.inlined = true, .doc = "Responds with a [redirect](route.md#redirects-redirect)."});
     v.optional_field(
         "timeout", s.timeout,
         {.unset = "unset: 5m, with exceptions",
@@ -186,73 +183,69 @@ void describe(FieldVisitor& v, RouteSettings& s) {
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),
              .doc = "Buffers up to this much of the request body before forwarding the request, so that "
-                    "[slow uploads](../explanations/http.md#slow-uploads) do not tie up your service's "
+                    "[slow uploads](../http.md#slow-uploads) do not tie up your service's "
                     "workers. gRPC calls and upgrades are forwarded immediately. Requires a cluster."});
-    v.field(
-        "upgrade_with_body", s.upgrade_with_body,
-        {.shown = s.upgrade_with_body,
-         .doc =
-             "Forwards an [upgrade request](../explanations/http.md#websocket-and-other-upgrades) that has "
-             "a body, which `docker exec` needs. Use it with care, because some servers read that "
-             "body as a second request. Requires a cluster."});
+    v.field("upgrade_with_body", s.upgrade_with_body,
+            {.shown = s.upgrade_with_body,
+             .doc = "Forwards an [upgrade request](../http.md#websocket-and-other-upgrades) that has "
+                    "a body, which `docker exec` needs. Use it with care, because some servers read that "
+                    "body as a second request. Requires a cluster."});
     v.field(
         "safe", s.safe,
         {.doc =
              "Declares that this route's requests are read-only, whatever their method, so Outrider may "
              "retry them like a GET. Set it for gRPC methods and POST queries that have no side effects."});
-    v.field("upstream_deduplicates", s.upstream_deduplicates,
-            {.doc = "Declares that the upstream executes each idempotency key only once. Outrider may then "
-                    "[resend a POST that has a key](idempotency.md#retries-by-the-sidecar): once after a "
-                    "broken connection, and as configured in `retry`. This sidecar needs no key store for "
-                    "that. If the upstream ignores idempotency keys, a resent request is executed twice."});
+    v.field(
+        "upstream_deduplicates", s.upstream_deduplicates,
+        {.doc =
+             "Declares that the upstream executes each idempotency key only once. Outrider may then "
+             "[resend a POST that has a key](../idempotency-rules.md#retries-by-the-sidecar): once after a "
+             "broken connection, and as configured in `retry`. This sidecar needs no key store for "
+             "that. If the upstream ignores idempotency keys, a resent request is executed twice."});
     v.field("observe_duplicates", s.observe_duplicates,
             {.shown = !s.clusters.empty(),
-             .doc = "Counts [duplicate requests](../guides/duplicates.md): POST and PATCH requests that "
+             .doc = "Counts [duplicate requests](../duplicates.md): POST and PATCH requests that "
                     "reach your service more than once, and other writes that repeat an idempotency key. "
                     "Counting does not change, delay or store requests. It is always on for a route with "
                     "content-based deduplication. Requires a cluster."});
-    v.list(
-        "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
-        {.unset = "all callers",
-         .values = "SPIFFE IDs or DNS names",
-         .doc =
-             "The [callers that are allowed](../explanations/tls.md#authorizing-callers) to use this route, "
-             "identified by their mTLS client certificate. All others get 403. A trailing `*` matches "
-             "any suffix."});
+    v.list("callers", s.callers, tls::parse_caller_pattern, kCallersCount,
+           {.unset = "all callers",
+            .values = "SPIFFE IDs or DNS names",
+            .doc = "The [callers that are allowed](../tls.md#authorizing-callers) to use this route, "
+                   "identified by their mTLS client certificate. All others get 403. A trailing `*` matches "
+                   "any suffix."});
     v.field("leader_guard", s.leader_guard, parse_name,
             {.unset = "none",
              .values = "the name of a `[leadership]` group",
-             .doc = "Sends each request to the leader of this [leader election group](config-leadership.md), "
+             .doc = "Sends each request to the leader of this [leader election group](leadership.md), "
                     "whichever sidecar received it. If any replica may serve reads, give them a separate "
                     "route above this one. Requires a cluster."});
     v.table("rewrite", s.rewrite,
             {.unset = "none",
              .inlined = true,
-             .doc = "[Rewrites the path or host](config-route.md#path-and-host-rewrites-rewrite) before "
+             .doc = "[Rewrites the path or host](route.md#path-and-host-rewrites-rewrite) before "
                     "forwarding the request. Requires a cluster."});
-    v.group(
-        "headers", s, describe_headers,
-        {.inlined = true,
-         .doc = "Sets, adds and removes [headers](config-route.md#request-and-response-headers-headers)."});
-    v.optional_table(
-        "retry", s.retry,
-        {.doc = "[Retries](config-retry.md) a request when an attempt fails. Requires a cluster."});
+    v.group("headers", s, describe_headers,
+            {.inlined = true,
+             .doc = "Sets, adds and removes [headers](route.md#request-and-response-headers-headers)."});
+    v.optional_table("retry", s.retry,
+                     {.doc = "[Retries](retry.md) a request when an attempt fails. Requires a cluster."});
     v.optional_table("rate_limit", s.rate_limit,
-                     {.doc = "Applies a [rate limit](config-rate-limit.md) in requests per second."});
+                     {.doc = "Applies a [rate limit](rate-limit.md) in requests per second."});
     v.optional_table("fault", s.fault,
-                     {.doc = "[Injects delays or errors](config-route.md#fault-injection-fault), so that you "
+                     {.doc = "[Injects delays or errors](route.md#fault-injection-fault), so that you "
                              "can test clients."});
     v.optional_table("idempotency", s.idempotency,
                      {.unset = "none, or inherited",
                       .off = &s.idempotency_off,
                       .shown = !s.inherits_idempotency,
-                      .doc = "Executes a request with an [idempotency key](config-idempotency.md) at most "
+                      .doc = "Executes a request with an [idempotency key](idempotency.md) at most "
                              "once. Requires a cluster. A route without a path condition [inherits this "
-                             "table](config-idempotency.md#catch-all-routes) from a route above it, unless "
+                             "table](idempotency.md#catch-all-routes) from a route above it, unless "
                              "you set `idempotency = false`."});
     v.optional_table("batch", s.batch,
                      {.doc = "Combines small concurrent POST requests into one [batched "
-                             "call](config-batch.md). Requires a cluster."});
+                             "call](batch.md). Requires a cluster."});
 }
 
 }  // namespace outrider::config

@@ -45,25 +45,24 @@ void describe(FieldVisitor& v, RetrySettings& s) {
              .doc = "The timeout for a single attempt, or `\"0s\"` for none. It applies only to requests "
                     "that are safe to retry, and must not exceed the route's `timeout`. **It can cause an "
                     "outage if your server keeps working on an aborted attempt,** as gunicorn does. Read "
-                    "[Per-try timeout](config-retry.md#per-try-timeout) before you set it."});
+                    "[Per-try timeout](retry.md#per-try-timeout) before you set it."});
     v.list("on", conditions, parse_retry_condition, kRetryConditions,
-           {.values = "[retry conditions](config-retry.md#retry-conditions)",
+           {.values = "[retry conditions](retry.md#retry-conditions)",
             .read_by_rule = true,
             .doc = "The failures to retry. **Your list replaces the whole default.** Add only statuses for "
                    "which a retry can succeed. `\"5xx\"` includes errors that usually recur, such as 500 and "
                    "501, and retrying those only adds load."});
-    v.group(
-        "backoff", s, describe_backoff,
-        {.inlined = true,
-         .shown = retries,
-         .doc = "The [wait before each retry](config-retry.md#exponential-backoff-backoff). A longer wait "
-                "gives the upstream time to recover, and a shorter one keeps the client's latency low."});
+    v.group("backoff", s, describe_backoff,
+            {.inlined = true,
+             .shown = retries,
+             .doc = "The [wait before each retry](retry.md#exponential-backoff-backoff). A longer wait "
+                    "gives the upstream time to recover, and a shorter one keeps the client's latency low."});
     v.group(
         "budget", s, describe_budget,
         {.inlined = true,
          .shown = retries,
          .doc =
-             "The [retry budget](config-retry.md#retry-budget-budget) of the route. When it is used up, "
+             "The [retry budget](retry.md#retry-budget-budget) of the route. When it is used up, "
              "failed requests are not retried. Retries within the budget can still overload a busy server."});
     v.field("max_body", s.max_body, {Bytes{0}, Bytes{kMiB}},
             {.doc = "How much of a request body Outrider keeps in memory for a retry. A request with a "
@@ -80,15 +79,13 @@ void describe(FieldVisitor& v, RateLimitSettings& s) {
             {.unset = "`rate`, rounded up",
              .doc = "How many requests may pass at once after a quiet period. A larger value tolerates "
                     "natural bursts, but the whole burst reaches the upstream at the same moment."});
-    v.field(
-        "key", s.key, parse_rate_key,
-        {.unset = "none",
-         .values = "`header:NAME`, `source`, `caller`",
-         .doc =
-             "Applies the limit separately to each value of a header, each client address (`source`) "
-             "or each [mTLS identity](../explanations/tls.md#authorizing-callers) (`caller`), instead of to "
-             "the route as a whole. A client that controls the header can choose its own bucket, so "
-             "use a header that a trusted proxy has verified."});
+    v.field("key", s.key, parse_rate_key,
+            {.unset = "none",
+             .values = "`header:NAME`, `source`, `caller`",
+             .doc = "Applies the limit separately to each value of a header, each client address (`source`) "
+                    "or each [mTLS identity](../tls.md#authorizing-callers) (`caller`), instead of to "
+                    "the route as a whole. A client that controls the header can choose its own bucket, so "
+                    "use a header that a trusted proxy has verified."});
     v.field("max_keys", s.max_keys, {1, 1'000'000},
             {.shown = s.key.has_value(),
              .doc = "The maximum number of buckets. While that many are in use, all other keys share one "
@@ -168,7 +165,8 @@ void describe(FieldVisitor& v, BatchSettings& s) {
                     "with `json-array` and `ndjson`, where it gets 413."});
     v.optional_field(
         "max_in_flight", s.max_in_flight,
-        {.unset = "unset: 1, or [up to 4](batching.md#when-a-call-is-sent) when a call is slow or rejected",
+        {.unset =
+             "unset: 1, or [up to 4](../batching.md#when-a-call-is-sent) when a call is slow or rejected",
          .doc = "A hard limit on concurrent batched calls per usable endpoint, counted separately for each "
                 "set of requests that may share a call. With 1, one slow call blocks all the others. With "
                 "more, batches get smaller, and concurrent calls can deadlock on the rows that they write."},

@@ -3,7 +3,7 @@
 // Each struct in config/settings/ has a describe() in its .cc file, which presents every key to a
 // FieldVisitor: its name, its member, its range and its documentation. The member's initializer is the
 // default. The reader, /config, the list of changes that need a restart, the key tables of
-// docs/reference/configuration.md and the JSON Schema are all visitors, so adding a setting takes only a
+// docs/settings/README.md and the JSON Schema are all visitors, so adding a setting takes only a
 // struct member and one call in describe().
 //
 // Invariants:

@@ -156,9 +156,8 @@ bool TableReader::expand(const Value& value, const std::string& path, std::strin
     const std::string key = path.substr(path.rfind('.') + 1);
     const bool is_secret = carries_credentials(key) || key.find("keys") != std::string::npos;
     if (!stray.empty() && (is_secret || refers_to_file(value.string))) {
-        const char* const advice = key.starts_with("encryption_keys")
-                                       ? "; rotate to the clean key, as in docs/guides/store-secrets.md"
-                                       : "";
+        const char* const advice =
+            key.starts_with("encryption_keys") ? "; rotate to the clean key, as in docs/retention.md" : "";
         context_.diagnostics.warning(value.at, path, stray + advice);
     }
     return true;

@@ -1,5 +1,5 @@
 // Renders the control plane's web page, which shows the "fleet": all services and their sidecars. The least
-// healthy services come first (docs/guides/fleet.md). Pure.
+// healthy services come first (docs/alerts.md). Pure.
 //
 // The HTML is complete without scripts. Its script only fetches the page again.
 //

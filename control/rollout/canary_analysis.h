@@ -1,4 +1,4 @@
-// Compares the canaries of a rollout with the median of the other sidecars (docs/reference/rollouts.md,
+// Compares the canaries of a rollout with the median of the other sidecars (docs/rollouts.md,
 // "Canary analysis"). Pure.
 //
 // The analysis counts canaries, not requests. A burst of errors affects one canary for one report, while a

@@ -1,5 +1,5 @@
 // Describes all services and sidecars that a control plane knows, for `outrider ctl fleet` and for the fleet
-// page (docs/guides/fleet.md). Pure.
+// page (docs/alerts.md). Pure.
 //
 // A sidecar has vanished if its key under seen/ exists without its registration. That key has a lease of
 // kSeenLease, which an orderly drain revokes. The list therefore needs no clock, history or cleanup.
@@ -82,7 +82,7 @@ Fleet fleet_of(const std::string& prefix, const TxnResult& reply);
 // Returns "failing", "warning" or "healthy".
 std::string_view name_of(Fleet::Severity severity);
 
-// Returns one line of JSON without a newline. docs/guides/fleet.md lists the fields.
+// Returns one line of JSON without a newline. docs/alerts.md lists the fields.
 std::string to_json(const Fleet& fleet);
 
 }  // namespace outrider::rollout

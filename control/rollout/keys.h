@@ -1,4 +1,4 @@
-// The keys of one service in the control plane, and their JSON values (docs/reference/rollouts.md, "Access
+// The keys of one service in the control plane, and their JSON values (docs/rollouts.md, "Access
 // control"). Pure.
 //
 // All files in this directory use these terms:

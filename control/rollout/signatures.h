@@ -1,4 +1,4 @@
-// Signs and verifies config versions with an operator's key (docs/reference/signed-versions.md). Pure.
+// Signs and verifies config versions with an operator's key (docs/rollouts.md). Pure.
 //
 // A signature covers prefix, service, number, the text's SHA-256, and whether this is a canary phase or a
 // commit. A canary phase's signature also covers its canaries and `--allow`, so a replay cannot extend it to

@@ -1,4 +1,4 @@
-# Helm 4 requires post-renderers to be plugins (see docs/guides/inject.md). To install this one, run:
+# Helm 4 requires post-renderers to be plugins (see docs/inject.md). To install this one, run:
 #   helm plugin install deploy/helm
 apiVersion: v1
 type: postrenderer/v1

@@ -1,4 +1,4 @@
-# A three-node control plane (see docs/explanations/control-plane.md):  kubectl apply -k deploy/kubernetes
+# A three-node control plane (see docs/control-plane.md):  kubectl apply -k deploy/kubernetes
 # The nodes wait for their Secret. Create it with `outrider secrets`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

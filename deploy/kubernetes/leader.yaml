@@ -1,4 +1,4 @@
-# Leader election with two replicas, of which only the leader may write (see docs/explanations/leadership.md):
+# Leader election with two replicas, of which only the leader may write (see docs/leader-election.md):
 #   kubectl apply -f deploy/kubernetes/leader.yaml
 # The election uses the Lease `ledger`, which the first replica creates.
 # Replace the `app` container with your own.

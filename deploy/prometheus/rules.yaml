@@ -4,8 +4,8 @@
 # requests can be executed twice. Problems with a single replica are warnings.
 #
 # The rules treat each job in a namespace as one service, so give every service its own scrape job.
-# They only see what the sidecars see, so add an external probe as well (docs/guides/production.md).
-# docs/reference/alerts.md describes each rule and the outages that the rules miss.
+# They only see what the sidecars see, so add an external probe as well (docs/production.md).
+# docs/alerts.md describes each rule and the outages that the rules miss.
 groups:
   - name: outrider
     rules:

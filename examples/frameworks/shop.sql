@@ -1,4 +1,4 @@
--- The schema for all five sample shops (docs/guides/exactly-once.md).
+-- The schema for all five sample shops (docs/exactly-once.md).
 -- The payments table has no unique index that would block a duplicate payment.
 CREATE TABLE payments  (id serial PRIMARY KEY, reference text NOT NULL, amount integer NOT NULL);
 CREATE TABLE mail_jobs (id serial PRIMARY KEY, payment_id integer NOT NULL REFERENCES payments);

@@ -1,4 +1,4 @@
-// Prevents content-based deduplication (docs/guides/double-clicks.md) from replaying one user's response to
+// Prevents content-based deduplication (docs/duplicates.md) from replaying one user's response to
 // another user. In that mode, an equal request from the same user is a duplicate, and gets the stored
 // response.
 //

@@ -1,7 +1,7 @@
 """The requests of the differential test. A trait is one property of a request or response. Each
 trait is tested alone, and then in random combinations.
 
-docs/reference/differences.md refers to traits by name. Traits that differ for the same reason share
+docs/http.md refers to traits by name. Traits that differ for the same reason share
 a name.
 """
 import dataclasses

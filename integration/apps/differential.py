@@ -1,5 +1,5 @@
 """Sends each case directly and through outrider, and compares the differences with
-docs/reference/differences.md.
+docs/http.md.
 
 A difference has a verb, such as "adds to the request", and a subject, such as a header's name. It
 is documented if a row of that page has the same verb and names the subject. A difference without a
@@ -24,7 +24,7 @@ class Difference(NamedTuple):
 
 def listed():
     """Returns the documented differences as (verb, name). A name may end in `*`."""
-    page = (DOCS / "reference/differences.md").read_text()
+    page = (DOCS / "http.md").read_text()
     rows = re.findall(r"^\| ([^|`]+) \| ([^|]*`[^|]*) \|", page, re.M)
     return {(verb, name.lower()) for verb, names in rows for name in re.findall(r"`([^`]+)`", names)}
 

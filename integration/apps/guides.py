@@ -18,7 +18,7 @@ from harness.built import PROGRAM
 from harness.sidecar import ask, namespace_or_skip, wait_until
 from harness.wire import RawClient
 
-SERVERS = DOCS / "guides/servers.md"
+SERVERS = DOCS / "web-servers.md"
 SIDECAR_PORT = 8080
 UNTRUSTED = "192.0.2.9"
 PATIENCE = 60

@@ -1,5 +1,5 @@
 """A request that works directly also works through a minimally configured sidecar, unless
-docs/reference/differences.md lists the difference."""
+docs/http.md lists the difference."""
 import functools
 import random
 

@@ -1,4 +1,4 @@
-"""Runs the configuration from docs/guides/pipelining.md in front of unchanged servers. Each
+"""Runs the configuration from docs/pipelining.md in front of unchanged servers. Each
 response body identifies its request."""
 import concurrent.futures
 import random

@@ -1,4 +1,4 @@
-"""Follows docs/tutorial/README.md in one shell, with its own ports, in namespaces of the test."""
+"""Follows docs/tutorial.md in one shell, with its own ports, in namespaces of the test."""
 import contextlib
 import re
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.unsanitized
 
 @pytest.mark.needs("namespaces")
 def test_each_block_prints_what_the_tutorial_shows():
-    page = (DOCS / "tutorial/README.md").read_text()
+    page = (DOCS / "tutorial.md").read_text()
     steps = re.findall(r"^```sh\n(.*?)^```\n\n```text\n(.*?)^```$", page, re.M | re.S)
     assert 0 < 2 * len(steps) == len(re.findall(r"^```\w", page, re.M)), "each block needs its output"
     namespace = namespace_or_skip()

@@ -1,4 +1,4 @@
-"""Follows docs/guides/vault.md: requests reach the active node of a real Vault cluster, also after a
+"""Follows docs/leader-recipes.md: requests reach the active node of a real Vault cluster, also after a
 step-down and after a kill. The nodes have the guide's names and ports, in a namespace of the test."""
 import contextlib
 import http.client

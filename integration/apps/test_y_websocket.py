@@ -1,4 +1,4 @@
-"""Follows docs/guides/y-websocket.md: real Yjs clients converge through three unchanged servers, while
+"""Follows docs/leader-recipes.md: real Yjs clients converge through three unchanged servers, while
 servers die, freeze, return and stop."""
 import contextlib
 import json

@@ -700,8 +700,8 @@ def test_incoming_requests_share_one_memory_limit(control_plane):
 
 
 def test_the_metrics_of_a_node_are_those_of_the_documentation(control_plane):
-    """The table in docs/reference/metrics.md lists exactly the metrics that a node exports."""
-    document = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
+    """The table in docs/metrics.md lists exactly the metrics that a node exports."""
+    document = (pathlib.Path(__file__).parents[2] / "docs/metrics.md").read_text()
     section = re.search(r"^## Control-plane nodes$(.*?)(^## |\Z)", document, re.M | re.S)[1]
     observed = dict(re.findall(r"^\| `(outrider_\w+)` \| (\w+) \|", section, re.M))
     shown = dict(re.findall(r"^# TYPE (outrider_control_\w+) (\w+)$",

@@ -136,7 +136,7 @@ def machines(new_machine):
 
 
 def add(machine, through):
-    guide = Section("control-plane-nodes", "Add a node")
+    guide = Section("control-plane-operations", "Add a node")
     command, show = guide.commands
     through.run(command.replace("10.0.0.4", machine.address))
     assert "learner" in through.run(show)
@@ -146,7 +146,7 @@ def add(machine, through):
 
 
 def restore(machines, source):
-    ask, chown = Section("control-plane-backup", "Restore a backup").commands
+    ask, chown = Section("control-plane-operations", "Restore a backup").commands
     backup = source.path("backup.snap").read_bytes()
     for machine in machines:
         machine.kill()
@@ -164,7 +164,7 @@ def restore(machines, source):
 
 def test_move_a_node_and_add_one(machines, new_machine):
     first, second, old = machines
-    guide, new = Section("control-plane-nodes", "Move a node to a new address"), new_machine(9)
+    guide, new = Section("control-plane-operations", "Move a node to a new address"), new_machine(9)
     old.halt()
     (update,) = guide.commands
     first.run(update)
@@ -183,7 +183,7 @@ def test_move_a_node_and_add_one(machines, new_machine):
 
 
 def test_move_the_only_node(new_machine):
-    guide = Section("control-plane-nodes", "Move a node to a new address")
+    guide = Section("control-plane-operations", "Move a node to a new address")
     old, new = new_machine(3), new_machine(9)
     for machine in old, new:
         machine.control.update(name="core-2", peers={"core-2": f"{machine.address}:2380"})
@@ -199,7 +199,7 @@ def test_move_the_only_node(new_machine):
 
 def test_repair_and_replace_a_node_that_does_not_start(machines):
     first, _, broken = machines
-    table = Section("control-plane-nodes", "Troubleshooting: a node does not start")
+    table = Section("control-plane-operations", "Troubleshooting: a node does not start")
     broken.halt()
     (broken.data / "peers").write_text("damaged")
     assert table.says("peers: its length or its checksum is wrong") in broken.refusal()
@@ -210,7 +210,7 @@ def test_repair_and_replace_a_node_that_does_not_start(machines):
     shutil.rmtree(broken.data)
     broken.start().wait_for_log(table.says("already had data"))
     broken.kill()
-    (remove,) = Section("control-plane-nodes", "Replace a node").commands
+    (remove,) = Section("control-plane-operations", "Replace a node").commands
     first.run(remove)
     add(broken, first)
     assert_whole(*machines)
@@ -224,7 +224,7 @@ def test_move_the_data_then_back_up_and_restore(machines):
         machine.set(*Section("control-plane", "Run it in production").settings)
         shutil.move(old, machine.data)
         start_all(machine)
-    for command in Section("control-plane-backup", "Take a backup").commands:
+    for command in Section("control-plane-operations", "Take a backup").commands:
         machines[0].run(command)
     for secret in "", "w" * 32:
         said = machines[0].run(f"OUTRIDER_CONTROL_SECRET={secret} outrider ctl snapshot save other.snap", 1)
@@ -239,21 +239,21 @@ def test_the_majority_is_lost(machines):
         machine.kill()
     for machine in lost:
         shutil.rmtree(machine.data)
-    (save,) = Section("control-plane-backup", "Recover from the loss of a majority").commands
+    (save,) = Section("control-plane-operations", "Recover from the loss of a majority").commands
     assert re.search(r"term +[1-9]\d*\n +entry +[1-9]", survivor.run(save))
     restore(machines, survivor)
 
 
 @pytest.mark.nightly
 def test_migrate_a_running_control_plane_to_tls(machines):
-    guide, first = Section("control-plane-tls", "Enable mTLS"), machines[0]
+    guide, first = Section("control-plane-operations", "Enable mTLS"), machines[0]
     for machine in machines:
         shutil.copytree(ROOT.issue(machine.control["name"]).directory, machine.path("/run/identity"))
         for name, table in tomllib.loads(guide.blocks[0]).items():
             machine.file.setdefault(name, {}).update(table)
         machine.probes = machine.file["admin"]["listen"]
-    steps = Section("control-plane-tls", "Migrate a running control plane")
-    services = Section("control-plane-tls", "Restrict each service to its own keys").blocks[0]
+    steps = Section("control-plane-operations", "Migrate a running control plane")
+    services = Section("control-plane-operations", "Restrict each service to its own keys").blocks[0]
     for lines in steps.says('tls = "optional"'), "tls = " + steps.says('"mutual"'), services:
         for machine in machines:
             machine.halt()

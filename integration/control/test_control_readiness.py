@@ -1,4 +1,4 @@
-"""Tests /ready on a control-plane node (docs/explanations/control-plane.md, "Node readiness")."""
+"""Tests /ready on a control-plane node (docs/control-plane.md, "Node readiness")."""
 import contextlib
 
 import pytest

@@ -1,4 +1,4 @@
-"""A control plane rejects clients and peers that do not have its secret (docs/reference/control-plane.md,
+"""A control plane rejects clients and peers that do not have its secret (docs/control-plane-api.md,
 "The secret")."""
 import contextlib
 import ctypes

@@ -1,4 +1,4 @@
-"""TLS for the control plane: its API, its peers, `ctl`, sidecars and operators (docs/guides/tls.md)."""
+"""TLS for the control plane: its API, its peers, `ctl`, sidecars and operators (docs/tls.md)."""
 import contextlib
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Tests what a sidecar serves after a restart (docs/reference/rollouts.md, "What a sidecar
+"""Tests what a sidecar serves after a restart (docs/rollouts.md, "What a sidecar
 serves").
 
 The unit tests of Participant cover the retry after a minute.
@@ -139,7 +139,7 @@ def test_after_the_last_step_of_a_restore_a_new_sidecar_gets_the_present_version
     service.restore()
     wait_until(lambda: "keeps version 2" in service.ctl("status").ends(0), DEADLINE, "the sidecar's report",
                POLL_INTERVAL)
-    (command,) = Section("control-plane-backup", "After a restore").commands
+    (command,) = Section("control-plane-operations", "After a restore").commands
     file = service.directory / "sidecar.toml"
     file.write_text(says("present"))
     done = run(*command.replace(file.name, str(file)).split()[1:], "--endpoints",

@@ -537,7 +537,7 @@ def test_wrong_usage_ends_with_2():
 def test_the_first_rollout_of_the_docs(tmp_path):
     """Runs the shell blocks on free ports. Each line of the output blocks must appear, apart from its
     numbers."""
-    page = (pathlib.Path(__file__).parents[2] / "docs/guides/rollouts.md").read_text().split("\n## ")[1]
+    page = (pathlib.Path(__file__).parents[2] / "docs/rollouts.md").read_text().split("\n## ")[1]
     ports = {}
     script = re.sub(r"\b(23(79|80)|808\d|990\d)\b",
                     lambda found: ports.setdefault(found[0], str(free_port())),

@@ -1,5 +1,5 @@
 """A rollout does not remove a protection unless the operator allows it, and does not store secrets
-(docs/reference/rollouts.md, "Safety checks").
+(docs/rollouts.md, "Safety checks").
 
 tests/config/safety_checks_test.cc covers the individual ways to lose a protection.
 """

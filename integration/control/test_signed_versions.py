@@ -1,5 +1,5 @@
 """Tests signed config versions and their distribution by gossip
-(docs/reference/signed-versions.md)."""
+(docs/rollouts.md)."""
 import hashlib
 import json
 import os
@@ -129,7 +129,7 @@ def test_keys_are_added_and_changed_on_a_running_service(service, key, tmp_path)
     first = add(service, gossip=False)
     service.apply(says("one"), "--now").ends(0)
     (tmp_path / "sidecar.toml").write_text(says("one"))
-    guide, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/signed-versions.md").read_text(), re.S)
+    guide, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/rollouts.md").read_text(), re.S)
     subprocess.run(["sh", "-ec", guide], cwd=tmp_path, check=True, timeout=DEADLINE,
                    env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
                         "OUTRIDER_ENDPOINTS": service.control_plane.endpoints})

@@ -1,8 +1,8 @@
-"""Reads the commands and settings of one section of a page in docs/guides/."""
+"""Reads the commands and settings of one section of a page in docs/."""
 import pathlib
 import re
 
-GUIDES = pathlib.Path(__file__).resolve().parents[2] / "docs/guides"
+GUIDES = pathlib.Path(__file__).resolve().parents[2] / "docs"
 CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 

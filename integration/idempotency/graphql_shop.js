@@ -1,4 +1,4 @@
-// The `./shop` of docs/guides/graphql.md. The query `orders` returns how often `order` was executed.
+// The `./shop` of docs/tokens-and-graphql.md. The query `orders` returns how often `order` was executed.
 const { GraphQLError } = require('graphql');
 
 let orders = 0;

@@ -1,4 +1,4 @@
-"""Tests the Django view in docs/guides/exactly-once.md, "Charge a card or call an external API".
+"""Tests the Django view in docs/exactly-once.md, "Charge a card or call an external API".
 
 The simulated payment provider supports idempotency keys.
 """

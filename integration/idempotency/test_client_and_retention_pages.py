@@ -1,4 +1,4 @@
-"""Runs the examples of docs/reference/client-behavior.md and docs/explanations/data-retention.md."""
+"""Runs the examples of docs/clients.md and docs/retention.md."""
 import contextlib
 import json
 import re
@@ -14,8 +14,8 @@ from harness.sidecar import Sidecar, app, run
 from harness.traffic.batches import says
 
 DOCS = GUIDES.parent
-CLIENT_PAGE = (DOCS / "reference/client-behavior.md").read_text()
-RETENTION_PAGE = (DOCS / "explanations/data-retention.md").read_text()
+CLIENT_PAGE = (DOCS / "clients.md").read_text()
+RETENTION_PAGE = (DOCS / "retention.md").read_text()
 
 
 @contextlib.contextmanager
@@ -79,7 +79,7 @@ def test_the_erasure_advice_finds_every_key_of_one_customer(tmp_path):
 
 
 def test_the_client_page_lists_every_idempotency_problem_type():
-    types = set(re.findall(URN + r"([\w-]+)", (DOCS / "reference/errors.md").read_text()))
+    types = set(re.findall(URN + r"([\w-]+)", (DOCS / "errors.md").read_text()))
     assert types and not [name for name in types if f"| `{name}` |" not in CLIENT_PAGE]
 
 

@@ -1,5 +1,5 @@
 """Tests exactly-once routes (on_unknown = "exactly-once") with a real PostgreSQL, in front of scripted
-services and the examples in docs/reference/marks.md."""
+services and the examples in docs/exactly-once.md."""
 import contextlib
 import json
 import pathlib
@@ -25,7 +25,7 @@ from harness.traffic.resilience import Gate, Turns, closes, status
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
-DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/marks.md"
+DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/exactly-once.md"
 EXACTLY_ONCE = {"store": "db", "on_unknown": "exactly-once"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'

@@ -1,4 +1,4 @@
-"""Runs the shops, migrations and commands of docs/guides/exactly-once.md in their real
+"""Runs the shops, migrations and commands of docs/exactly-once.md in their real
 frameworks."""
 import contextlib
 import json

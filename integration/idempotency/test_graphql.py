@@ -1,4 +1,4 @@
-"""Runs the code and commands of docs/guides/graphql.md with a real Apollo Server."""
+"""Runs the code and commands of docs/tokens-and-graphql.md with a real Apollo Server."""
 import contextlib
 import hashlib
 import json
@@ -17,7 +17,7 @@ from harness.sidecar import ConfigText, Sidecar, run, wait_until
 
 pytestmark = pytest.mark.needs("node", "curl")
 
-SETUP = Section("graphql", "Configure Apollo Server")
+SETUP = Section("tokens-and-graphql", "Configure Apollo Server")
 ORDER = 'mutation { order(item: "book") { id } }'
 
 
@@ -103,7 +103,7 @@ def new_persisted_query():
 
 
 def order_and_discount(arguments=""):
-    (query,) = Section("graphql", "Never set 401 or 403 in a resolver").blocks
+    (query,) = Section("tokens-and-graphql", "Never set 401 or 403 in a resolver").blocks
     return ConfigText(query).replace("applyStaffDiscount", "applyStaffDiscount" + arguments)
 
 
@@ -112,7 +112,7 @@ def top(sidecar):
 
 
 def test_the_check_prints_what_the_guide_shows(shop):
-    section = Section("graphql", "Check the setup")
+    section = Section("tokens-and-graphql", "Check the setup")
     *loop, later = section.commands
     assert later == "outrider top"
     script = ConfigText("\n".join(loop)).replace("localhost:8080", f"127.0.0.1:{shop.port}")

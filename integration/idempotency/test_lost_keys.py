@@ -17,7 +17,7 @@ from harness.monitoring.exposition import severities
 from harness.sidecar import wait_until
 from harness.traffic.resilience import Gate, echo, endpoints, heads
 
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-keys.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/key-stores.md"
 
 
 @pytest.fixture

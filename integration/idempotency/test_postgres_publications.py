@@ -76,7 +76,7 @@ def test_schema_upgrade_yields_to_a_dump_and_locks_only_once(server):
 def test_the_schema_warns_only_of_a_publication_that_includes_it(server):
     server.sql(f"DROP SCHEMA outrider CASCADE; {PUBLISH_ALL}")
     assert "the publication changes includes the schema outrider" in migrate(server)
-    own = Section("idempotency-postgres", "Before you begin").says("FOR TABLES IN SCHEMA public")
+    own = Section("postgres", "Before you begin").says("FOR TABLES IN SCHEMA public")
     server.sql(f"DROP PUBLICATION changes; CREATE PUBLICATION changes {own}")
     assert migrate(server) == ""
 

@@ -17,7 +17,7 @@ from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, app, route, wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-redis.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/redis.md"
 KEYS = [f"order-{number}" for number in range(30)]
 OTHER_SENDER = [("Authorization", "Bearer new")]
 

@@ -7,7 +7,7 @@ import pytest
 from harness.idempotency.redis_servers import Cluster, Payers, cluster_failovers, sentinel_failovers
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/guides/idempotency-redis.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/redis.md"
 
 
 def assert_each_executed_once(figures, report):

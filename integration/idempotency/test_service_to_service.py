@@ -1,4 +1,4 @@
-"""Runs the files and commands of docs/guides/service-to-service.md. The caller never retries."""
+"""Runs the files and commands of docs/timeouts.md. The caller never retries."""
 import concurrent.futures
 import contextlib
 import shlex

@@ -1,4 +1,4 @@
-"""Runs the files of docs/guides/token-refresh.md with nginx and njs, for bearer tokens and Rails cookies."""
+"""Runs the files of docs/tokens-and-graphql.md with nginx and njs, for bearer tokens and Rails cookies."""
 import contextlib
 import gzip
 import json
@@ -17,7 +17,7 @@ from harness.wire import Truncated, chunked
 
 pytestmark = pytest.mark.needs("nginx")
 
-SCRIPT, SITE, CONFIG = map(ConfigText, Section("token-refresh", "Identify the user with nginx").blocks)
+SCRIPT, SITE, CONFIG = map(ConfigText, Section("tokens-and-graphql", "Identify the user with nginx").blocks)
 SCOPE = ', scope = ["header:X-User"]'
 NJS = pathlib.Path("/usr/lib/nginx/modules/ngx_http_js_module.so")
 

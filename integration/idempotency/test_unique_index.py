@@ -1,4 +1,4 @@
-"""Runs the configuration, the table and the handler of docs/guides/unique-index.md with a real MariaDB."""
+"""Runs the configuration, the table and the handler of docs/exactly-once.md with a real MariaDB."""
 import getpass
 import json
 import shutil
@@ -16,8 +16,8 @@ from harness.sidecar import Sidecar, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("mariadbd")]
-(CONFIG,) = Section("unique-index", "Configure the route").blocks
-TABLE, HANDLER = Section("unique-index", "Write the handler").blocks
+(CONFIG,) = Section("exactly-once", "Configure the route").blocks
+TABLE, HANDLER = Section("exactly-once", "Write the handler").blocks
 
 
 class MariaDb(Process):

@@ -1,4 +1,4 @@
-"""Follows docs/guides/webhooks.md, with real receivers behind the guide's config files and the
+"""Follows docs/webhooks.md, with real receivers behind the guide's config files and the
 senders' own libraries."""
 import base64
 import contextlib
@@ -19,7 +19,7 @@ from harness.sidecar import Sidecar, wait_until
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 HERE = pathlib.Path(__file__).parent
-PAGE = (HERE.parents[1] / "docs/guides/webhooks.md").read_text()
+PAGE = (HERE.parents[1] / "docs/webhooks.md").read_text()
 SECRET = "whsec_" + base64.b64encode(b"a secret of the test").decode()
 
 

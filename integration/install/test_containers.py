@@ -1,4 +1,4 @@
-"""Runs docs/guides/compose.md and the Dockerfile of one-container.md, with the image of
+"""Runs docs/hosts.md and the Dockerfile of one-container.md, with the image of
 `.ci/release image`.
 
 podman gets its own store and network namespace, so the guides' names and ports do not conflict with
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime,
 
 ROOT = pathlib.Path(__file__).parents[2]
 os.environ.setdefault("CONTAINERS_CONF", str(ROOT / "integration/idempotency/containers.conf"))
-CHOOSE_PASSWORD, UP, PAY = Section("compose", "Run Outrider with Docker Compose").commands[:3]
+CHOOSE_PASSWORD, UP, PAY = Section("hosts", "Run Outrider with Docker Compose").commands[:3]
 READY = "podman exec examples_outrider_1 outrider ready"
 REPLAYED = "Idempotent-Replayed: true"
 
@@ -118,14 +118,14 @@ def test_the_example_keeps_its_keys_and_is_ready_only_with_its_service(host):
 
 
 def test_keys_work_on_a_new_named_volume(host):
-    (file,) = Section("compose", "Store idempotency keys on a volume").blocks
+    (file,) = Section("hosts", "Store idempotency keys on a volume").blocks
     (host.examples / "compose.yaml").write_text(file)
     host.run(UP)
     assert_keys_outlive_the_containers(host)
 
 
 def test_one_container_serves_on_the_platforms_port_and_stops_in_order(host):
-    (lines,) = Section("one-container", "Run Outrider and your service in one Docker container").blocks
+    (lines,) = Section("hosts", "Run Outrider and your service in one Docker container").blocks
     (host.examples / "Dockerfile").write_text("FROM scratch\n" + lines)
     host.run("podman build -t shop .")
     host.run("podman run -d --name shop -e PORT=5000 -p 8080:5000 --read-only --cap-drop all --user 1000 "

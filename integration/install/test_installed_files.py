@@ -23,7 +23,7 @@ def test_the_docs_have_all_that_they_link_to_or_apply(prefix):
     links = [page.parent / target for page, text in pages.items()
              for target in re.findall(r"\]\(([\w./-]+)[#)]", text)]
     assert len(links) > 1000 and [link for link in links if not link.exists()] == []
-    assert "(in the source tree: `integration/leadership/" in pages[docs / "docs/explanations/guarantees.md"]
+    assert "(in the source tree: `integration/leadership/" in pages[docs / "docs/guarantees.md"]
 
     named = set(re.findall(r"(?:apply -[fk]|helm .*?) (deploy/[\w./-]*\w)", "\n".join(pages.values())))
     assert "deploy/helm/outrider-control" in named

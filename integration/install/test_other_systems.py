@@ -26,7 +26,7 @@ def test_cmake_names_all_missing_libraries_and_does_not_advise_the_setup(on_fedo
     done = on_fedora("cmake", "-B", tmp_path / "build", PKG_CONFIG_LIBDIR=tmp_path)
     assert done.returncode != 0
     assert "libuv 1.44 or newer" in done.stderr and "libpq 14 or newer" in done.stderr
-    assert "docs/guides/install.md" in done.stderr and "scripts/setup" not in done.stderr
+    assert "docs/install.md" in done.stderr and "scripts/setup" not in done.stderr
 
 
 def test_a_system_with_everything_needs_no_container(on_fedora):
@@ -37,5 +37,5 @@ def test_a_system_with_everything_needs_no_container(on_fedora):
 def test_the_page_lists_each_library_with_the_version_that_cmake_demands():
     demanded = re.findall(r"^ *need_(?:module\(\w+ |package\()(\S+) (\S+)\)",
                           (SOURCE / "cmake/libraries.cmake").read_text(), re.M)
-    listed = re.findall(r"`(\S+)` \| ([\d.]+) \|", (SOURCE / "docs/guides/install.md").read_text())
+    listed = re.findall(r"`(\S+)` \| ([\d.]+) \|", (SOURCE / "docs/install.md").read_text())
     assert demanded and sorted(listed) == sorted(demanded)

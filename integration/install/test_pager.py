@@ -155,7 +155,7 @@ OUTAGES = {
         ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
     "all nodes of the control plane are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
 
-    # These scenarios page on-call, although ideally they would not. docs/reference/alerts.md
+    # These scenarios page on-call, although ideally they would not. docs/alerts.md
     # explains each LIMIT.
     "LIMIT: an attacker keeps provoking the application's 5xx":
         ("RequestsFail", 6, [Replica(0, fails=per_minute(12))]),

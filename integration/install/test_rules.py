@@ -24,7 +24,7 @@ def test_the_prometheus_rule_has_the_same_rules():
 
 def test_the_reference_gives_the_severity_and_the_minutes_of_each_rule():
     rules = [rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]]
-    page = (SOURCE / "docs/reference/alerts.md").read_text()
+    page = (SOURCE / "docs/alerts.md").read_text()
     assert set(re.findall(r"(?m)^\| (Outrider\w+) \| (\w+) \| (\d+) ", page)) == {
         (rule["alert"], rule["labels"]["severity"], rule.get("for", "0m").replace("1h", "60m")[:-1])
         for rule in rules if "alert" in rule}

@@ -1,4 +1,4 @@
-# The user's own manifests, which docs/guides/kubernetes.md calls deployment.yaml. They know nothing of a sidecar.
+# The user's own manifests, which docs/kubernetes.md calls deployment.yaml. They know nothing of a sidecar.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

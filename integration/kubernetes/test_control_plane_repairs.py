@@ -38,7 +38,7 @@ def assert_whole(namespace, shell):
 
 def test_recover_from_a_lost_volume(cluster_namespace, shell):
     namespace = cluster_namespace
-    guide = Section("control-plane-nodes", "Replace a lost volume on Kubernetes")
+    guide = Section("control-plane-operations", "Replace a lost volume on Kubernetes")
     path, (join,) = namespace.path("configmaps", "outrider-control"), guide.settings
     file = namespace.server.get(path)["data"]["control.toml"]
     namespace.server.patch(path, {"data": {"control.toml": file.replace("[control]", f"[control]\n{join}")}})
@@ -48,7 +48,7 @@ def test_recover_from_a_lost_volume(cluster_namespace, shell):
 
 
 def test_restore_from_a_backup(cluster_namespace, shell):
-    namespace, guide = cluster_namespace, Section("control-plane-backup", "Restore on Kubernetes")
+    namespace, guide = cluster_namespace, Section("control-plane-operations", "Restore on Kubernetes")
     namespace.server.image(guide.says("busybox:1.36"), "sh", "sleep", "mv", "date", "tar", "test")
     shell("outrider ctl snapshot save backup.snap", "outrider ctl kv put greeting overwritten")
     ask, stop, *give_backup = guide.commands

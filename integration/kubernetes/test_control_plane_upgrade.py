@@ -1,4 +1,4 @@
-"""Follows docs/guides/control-plane-upgrade.md on Kubernetes, with the Helm chart and with the manifests.
+"""Follows docs/control-plane-operations.md on Kubernetes, with the Helm chart and with the manifests.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release.
 """
@@ -61,7 +61,7 @@ def worker(journal):
 
 @pytest.mark.parametrize("with_helm", [True, False], ids=["chart", "manifests"])
 def test_the_nodes_are_upgraded_and_rolled_back_and_the_program_saves(tmp_path, with_helm):
-    commands = Section("control-plane-upgrade", "Upgrade from 1.0.0-rc.1 or earlier").commands
+    commands = Section("control-plane-operations", "Upgrade from 1.0.0-rc.1 or earlier").commands
     commands = [line for line in commands if line.startswith(("kubectl", "helm"))]
     assert len(commands) == 12
     upgrade = commands[:6] if with_helm else commands[6:]

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/kubernetes.md in a whole cluster, each section in a namespace of its own.
+"""Runs the commands of docs/kubernetes.md in a whole cluster, each section in a namespace of its own.
 
 A section's ```sh blocks are one script, in which every command must succeed. Afterwards every workload must
 be ready, and the section must have done what its text says.

@@ -1,4 +1,4 @@
-"""Follows the section "Helm" of docs/guides/inject.md with Helm 3 and 4, against a real API server."""
+"""Follows the section "Helm" of docs/inject.md with Helm 3 and 4, against a real API server."""
 import os
 import pathlib
 import re
@@ -13,7 +13,7 @@ from harness.tiers import PATH
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("kube-apiserver")]
 
-PLUGIN, UPGRADE = re.findall(r"```sh\n(helm .*?)\n```", (REPOSITORY / "docs/guides/inject.md").read_text(),
+PLUGIN, UPGRADE = re.findall(r"```sh\n(helm .*?)\n```", (REPOSITORY / "docs/inject.md").read_text(),
                              re.S)
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml").read_text()
 HOOK = """

@@ -193,7 +193,7 @@ def test_the_pod_monitor_and_the_reference_fit_an_injected_pod():
     assert monitor["selector"]["matchLabels"].items() <= pod_of(objects[0])["metadata"]["labels"].items()
     assert pod_of(objects[0])["metadata"]["labels"][monitor["jobLabel"]] == "shop"
     assert monitor["podMetricsEndpoints"][0]["port"] in [port["name"] for port in sidecar["ports"]]
-    table = (REPOSITORY / "docs/reference/inject.md").read_text().partition("## Environment variables")[2]
+    table = (REPOSITORY / "docs/inject.md").read_text().partition("## Environment variables")[2]
     variables = sidecar["env"] + spec_of(injected(shop(), "--control", "core"))["initContainers"][0]["env"]
     assert set(re.findall(r"`([A-Z_]+)`", table)) == {variable["name"] for variable in variables}
 
@@ -214,7 +214,7 @@ def test_isolated_pod_keeps_its_guaranteed_qos_class(restricted, tmp_path):
 @pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricted):
     block = re.search(r"```yaml\n(apiVersion: v1\nkind: Pod\n.*?)```",
-                      (REPOSITORY / "docs/guides/control-plane-backup.md").read_text(), re.S)
+                      (REPOSITORY / "docs/control-plane-operations.md").read_text(), re.S)
     admit(restricted, yaml.safe_load(block[1]))
 
 
@@ -276,7 +276,7 @@ def test_the_example_is_the_output_of_inject():
 
 @pytest.mark.needs("kubectl")
 def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
-    section = (REPOSITORY / "docs/guides/kubernetes.md").read_text().partition("## GitOps")[2]
+    section = (REPOSITORY / "docs/kubernetes.md").read_text().partition("## GitOps")[2]
     generate, compare = re.findall(r"```sh\n(.*?)```", section, re.S)[:2]
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop/kustomization.yaml").write_text("resources: [deployment.yaml]")
@@ -376,7 +376,7 @@ def test_inject_and_the_api_server_agree_about_a_quota(namespace, name, bound, f
 
 @pytest.mark.needs("kube-apiserver")
 def test_the_annotations_of_the_guide_set_the_sidecars_resources(restricted):
-    guide = (REPOSITORY / "docs/guides/inject.md").read_text()
+    guide = (REPOSITORY / "docs/inject.md").read_text()
     block = re.search(r"```yaml\n(outrider/.*?)```", guide, re.S)
     objects = shop()
     objects[0]["spec"]["template"]["metadata"]["annotations"] = yaml.safe_load(block[1])

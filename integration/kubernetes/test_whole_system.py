@@ -1,4 +1,4 @@
-"""Follows docs/guides/control-plane-kubernetes.md and the Kubernetes section of control-plane-tls.md, under
+"""Follows docs/control-plane.md and the Kubernetes section of control-plane-tls.md, under
 load.
 
 Each scenario has a cluster of its own, so the commands can use the guide's namespaces unchanged.
@@ -178,7 +178,7 @@ def test_two_control_planes_refuse_each_other_and_an_uninstall_leaves_nothing(tm
             assert "secret is wrong" in operator.run(f"! {put} {other}-secrets/control.secret 2>&1")
 
         for title in "Remove the sidecars", "Remove the control plane":
-            operator.run(*Section("kubernetes-uninstall", title).commands)
+            operator.run(*Section("kubernetes", title).commands)
         kinds = "all,secret,configmap,serviceaccount,role,rolebinding,networkpolicy,lease,namespace"
         left = operator.run(f"kubectl get {kinds} -o name")
         assert not re.findall(".*(?:outrider|lease.coordination).*", left)
@@ -201,7 +201,7 @@ def prepare_tls(operator, guide):
 @pytest.mark.realtime
 @pytest.mark.whole_cluster
 def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
-    guide = Section("control-plane-tls", "Enable mTLS on Kubernetes")
+    guide = Section("control-plane-operations", "Enable mTLS on Kubernetes")
     (accept_tls, await_optional, mount_identity, inject, await_shop,
      demand_tls, await_nodes, forward_port, export, fleet) = guide.commands
     in_sidecar = "kubectl exec deployment/shop -c outrider -- outrider ctl"

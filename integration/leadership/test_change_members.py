@@ -1,4 +1,4 @@
-"""The members of a group change while it serves, as docs/guides/change-members.md describes."""
+"""The members of a group change while it serves, as docs/change-members.md describes."""
 import re
 import tomllib
 

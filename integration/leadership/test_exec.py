@@ -311,7 +311,7 @@ def test_the_kernel_kills_the_process_group_when_wrapper_and_supervisor_die_toge
         os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
         wrapper.kill()
         wait_until_gone(group)
-        os.kill(daemon, signal.SIGKILL)  # docs/guides/exec.md documents this limitation
+        os.kill(daemon, signal.SIGKILL)  # docs/singletons.md documents this limitation
 
 
 @pytest.mark.parametrize("at_sigterm, code", [("exit 0", 0), ("exit 143", 0), ("exit 5", 5)])

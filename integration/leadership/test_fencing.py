@@ -1,4 +1,4 @@
-"""Tests the fencing statements of docs/guides/fencing.md on a real PostgreSQL, and changing the
+"""Tests the fencing statements of docs/fencing.md on a real PostgreSQL, and changing the
 secret in a rolling update."""
 import concurrent.futures
 import contextlib
@@ -17,7 +17,7 @@ from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.slow
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/guides/fencing.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/fencing.md"
 
 
 @pytest.mark.realtime

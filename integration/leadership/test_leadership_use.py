@@ -1,5 +1,5 @@
 """Tests [leadership] from a user's point of view: `outrider ctl leadership`, and the services of
-docs/guides/fencing.md."""
+docs/fencing.md."""
 import pathlib
 import re
 import shutil
@@ -12,7 +12,7 @@ from harness import accepts, free_port
 from harness.leadership.ledger_group import Group, append, ctl, settle
 from harness.sidecar import wait_until
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/guides/fencing.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/fencing.md"
 COMMANDS = {"python": [sys.executable], "js": [shutil.which("node")]}
 
 

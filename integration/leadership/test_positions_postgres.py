@@ -19,7 +19,7 @@ TRANSFERS = int(os.environ.get("OUTRIDER_TRANSFERS", "20"))
 
 
 class Notes(Ledger):
-    """Follows the three rules of docs/reference/leadership.md. `store` is its PostgreSQL."""
+    """Follows the three rules of docs/leader-election.md. `store` is its PostgreSQL."""
     store = None
 
     def append(self, token, body):

@@ -99,7 +99,7 @@ def test_a_token_that_fell_is_replaced_when_the_clocks_agree_again():
 
 
 def test_tokens_fall_only_if_both_control_plane_and_sidecars_forget_a_fast_clock():
-    """docs/reference/leadership.md documents this limitation."""
+    """docs/leader-election.md documents this limitation."""
     with OutriderCluster(1) as control_plane, group_with_clock(HOUR, control_plane) as group:
         fast, second, _ = group.sidecars
 

@@ -1,4 +1,4 @@
-"""docs/guides/batch-own-service.md works as written, and passes the audit of payments."""
+"""docs/batching.md works as written, and passes the audit of payments."""
 import contextlib
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""The PostgreSQL example in docs/guides/fencing.md passes the audit of payments under load."""
+"""The PostgreSQL example in docs/fencing.md passes the audit of payments under load."""
 import os
 import signal
 

@@ -35,7 +35,7 @@ struct Admin::Route {
     AdminOperation operation;
 };
 
-// The first match wins. tests/docs/reference.py writes the table of docs/reference/admin.md from these rows.
+// The first match wins. tests/docs/reference.py writes the table of docs/admin.md from these rows.
 const std::vector<Admin::Route>& Admin::routes() {
     using enum QueryParameter::Type;
     static const std::vector<Route> all = {

@@ -266,8 +266,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
             {.id = {"config_version_not_served"},
              .severe = participant.suspended(),
              .what = "This sidecar is not serving the current " + version,
-             .action =
-                 "Fix the local config file, or roll out a new config version (docs/guides/rollouts.md).",
+             .action = "Fix the local config file, or roll out a new config version (docs/rollouts.md).",
              .details = std::move(why)});
     }
     if (participant.distrusts_control_plane()) {

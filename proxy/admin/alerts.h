@@ -1,5 +1,5 @@
 // Finds the sidecar's current problems, which the overview shows to on-call engineers. Each alert says when
-// it began and what to do. docs/reference/alerts.md lists all alerts.
+// it began and what to do. docs/alerts.md lists all alerts.
 #pragma once
 
 #include <map>

@@ -117,7 +117,7 @@ function tools() {
 }
 
 function list_heading() {
-  if (!sidecar.stores.length) return ['soft', 'No key store', 'Add [route.idempotency] to a route to make its retries safe (docs/guides/idempotency-keys.md).'];
+  if (!sidecar.stores.length) return ['soft', 'No key store', 'Add [route.idempotency] to a route to make its retries safe (docs/key-stores.md).'];
   const own = stores?.filter(s => chosen_stores.includes(s.store)) || [];
   // The count in a store's status may be some minutes old, so a complete list overrules it.
   const complete = found && tab === 'unknown' && !filters().length && !reading && !found.cursors.size && !found.errors.length && found.entries.length < ROWS_MAX;

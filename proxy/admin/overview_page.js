@@ -133,14 +133,14 @@ function keys() {
     count(total(s.store, 'executed')), count(total(s.store, 'replayed')), known(s.in_flight), known(s.done),
     s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)];
   const storedErrors = ' If the service reports errors such as an expired token in a 200, a 302 or a 500, Outrider stores them as results' +
-    ' and rejects the corrected retry. Make the service send a 4xx before it executes anything (docs/guides/graphql.md).';
+    ' and rejects the corrected retry. Make the service send a 4xx before it executes anything (docs/tokens-and-graphql.md).';
   const reused = r => h('p', {class: 'note'},
     `Route ${r.name} rejected ${count(r.keys.reused)} of its requests with 422 because their key had been used for a different request.`,
     ' Clients must use a new key for each operation, and send the same bytes in each retry.', storedErrors);
   const otherCredentials = r => h('p', {class: 'note'},
     `Route ${r.name} rejected ${count(r.keys.other_credentials)} of its retries with 409 because their credentials had changed.`,
     r.keys.compared_fields && ` Headers compared for the latest one: ${r.keys.compared_fields}.`,
-    ' If clients refresh their token between retries, set idempotency.scope to a verified header that identifies the user (docs/guides/token-refresh.md).',
+    ' If clients refresh their token between retries, set idempotency.scope to a verified header that identifies the user (docs/tokens-and-graphql.md).',
     ' If a gateway changes a header that is not a credential, list it in ignore_headers.', storedErrors);
   return [h('div', {class: 'head'}, h('h2', {}, 'Idempotency keys'), h('a', {class: 'soft', href: '/idempotency'}, 'Find or review a key')),
     h('div', {class: 'card plain'}, table(heads, data.stores.map(row))),

@@ -32,7 +32,7 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
             "Run `outrider keys list --state unknown`, and look up each request in the service after its "
             "attempt_end time. Then run `outrider keys resolve KEY` with --executed if the request took "
             "effect, or with --not-executed only if it did not. A key in that list with the state done has a "
-            "stored 5xx response that has blocked a retry (docs/guides/unknown-keys.md)."};
+            "stored 5xx response that has blocked a retry (docs/unknown-outcomes.md)."};
     for (const idempotency::KeyView& key : store.unknown_keys)
         alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key)));
     if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)

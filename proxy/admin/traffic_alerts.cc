@@ -179,7 +179,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
              .what = subject + ": " + count_of(counts.unmarked, "request") +
                      " succeeded without outrider.mark() in the last minute",
              .action = "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
-                       "Until then, a retried request may be executed twice (docs/guides/exactly-once.md).",
+                       "Until then, a retried request may be executed twice (docs/exactly-once.md).",
              .details = latest_request_line(route.last_unmarked)});
     }
     if (counts.early_marks != 0) {
@@ -188,7 +188,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
                                " called outrider.mark() too early in the last minute",
                        .action = "Call outrider.mark() last, in the transaction that makes the changes, and "
                                  "never in autocommit mode. Until then, each failure leaves its key with an "
-                                 "unknown outcome (docs/guides/exactly-once.md).",
+                                 "unknown outcome (docs/exactly-once.md).",
                        .details = latest_request_line(route.last_early_mark)});
     }
 }

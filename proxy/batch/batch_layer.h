@@ -1,4 +1,4 @@
-// Sends many small requests in one upstream call (docs/explanations/batching.md). The layer buffers and joins
+// Sends many small requests in one upstream call (docs/batching.md). The layer buffers and joins
 // their bodies, and splits the response. The decisions are in filters/batch/: batch_policy.h says when a call
 // is sent, batch_format.h writes its body, and batch_response.h says what happens when the upstream rejects a
 // call.

@@ -50,7 +50,7 @@ constexpr Problem row(Failure failure, int status, std::string_view proxy_status
             .hint = explanation};
 }
 
-// tests/docs/reference.py turns this table into docs/reference/errors.md.
+// tests/docs/reference.py turns this table into docs/errors.md.
 constexpr Problem kProblems[] = {
     row(kNoRoute, 404, "destination_not_found", Flag::kNoRoute, kFinal, "No route matches this request.",
         hint("no route matched", "route.match", "Compare the requests with the routes.")),

@@ -1,4 +1,4 @@
-// Connects the sidecar to gossip (docs/explanations/gossip.md). swim::Swim makes the protocol's decisions,
+// Connects the sidecar to gossip (docs/service-discovery.md). swim::Swim makes the protocol's decisions,
 // and this class carries them out over a mesh::Port.
 //
 // It passes the members to Discovery as endpoints. It passes shared health results, and the endpoints that

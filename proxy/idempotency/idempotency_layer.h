@@ -1,4 +1,4 @@
-// Executes a request at most once for each idempotency key (docs/explanations/idempotency.md). The layer
+// Executes a request at most once for each idempotency key (docs/idempotency.md). The layer
 // claims the key in the route's store. The request that gets the key is its "owner": it goes upstream, and
 // its outcome is reported to the store. A duplicate gets the stored response, or an error.
 //

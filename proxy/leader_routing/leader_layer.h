@@ -1,4 +1,4 @@
-// Guards a route, so that only the leader's service gets its requests (docs/explanations/leadership.md). The
+// Guards a route, so that only the leader's service gets its requests (docs/leader-election.md). The
 // sidecars of a group are its "members". On the member that leads the request's group or partition, the
 // request takes the local branch. Any other member forwards the request to the leader's sidecar.
 //

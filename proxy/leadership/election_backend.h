@@ -23,7 +23,7 @@ namespace outrider::proxy {
 inline constexpr std::string_view kTokenDoubtAdvice =
     "Correct the wrong clock, or start the members that did not reply. The group then replaces a fencing "
     "token that is too low. Until then storage may reject writes if members lost their state "
-    "(docs/reference/leadership.md, \"Clocks\").";
+    "(docs/leader-election.md, \"Clocks\").";
 
 // Describes a change of members that this sidecar's file names, for the operator.
 struct MembersChange {

@@ -179,7 +179,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         if (!secrets_.empty() && !record.secret.empty() && !contains(secrets_, record.secret))
             return "the leader " + node +
                    " uses the secret in the Lease; add that one to `secret`, or remove the setting "
-                   "(docs/reference/leadership.md, \"Kubernetes Lease backend\")";
+                   "(docs/leader-election.md, \"Kubernetes Lease backend\")";
         return {};
     }
 

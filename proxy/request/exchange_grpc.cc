@@ -1,5 +1,5 @@
 // Handles the gRPC calls of an exchange. The result of such a call is its grpc-status, and not the HTTP
-// status of its response (docs/guides/grpc.md).
+// status of its response (docs/http2.md).
 #include "base/http/field_names.h"
 #include "proxy/request/exchange.h"
 

@@ -1,6 +1,6 @@
 // Describes a request for `observe_duplicates` (proxy/telemetry/duplicates.h). Requests are compared as in
 // content-based deduplication, where identical requests from the same user are duplicates
-// (docs/guides/double-clicks.md).
+// (docs/duplicates.md).
 #include <algorithm>
 #include <vector>
 

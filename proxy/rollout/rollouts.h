@@ -1,4 +1,4 @@
-// Implements a sidecar's side of rollouts and of the registry (docs/guides/rollouts.md): the I/O shell of
+// Implements a sidecar's side of rollouts and of the registry (docs/rollouts.md): the I/O shell of
 // rollout::Participant, with its lease, its watch and its files. Runs on the main thread.
 //
 // Invariants:

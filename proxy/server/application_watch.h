@@ -1,5 +1,5 @@
 // Watches the local service: whether it listens, whether it speaks plain HTTP, and which listeners must be
-// closed while it is down, so that callers turn to other replicas (docs/guides/client-failover.md).
+// closed while it is down, so that callers turn to other replicas (docs/restarts.md).
 //
 // Without a health check or requests, only a probe notices an outage. However, an idle sidecar should not use
 // CPU, so this class polls only after watch(), during an outage, or for a listener that closes while the

@@ -1,6 +1,6 @@
 // Runs the three steps of a graceful shutdown, on the main thread. Server supplies the actions as hooks.
 //
-//   1. The sidecar hands over leadership wherever it is the leader (docs/explanations/leadership.md).
+//   1. The sidecar hands over leadership wherever it is the leader (docs/leader-election.md).
 //   2. The sidecar serves until drain.delay is over, so that its callers notice that it is not ready.
 //   3. The listeners close, and the requests in flight get drain.timeout to end.
 //

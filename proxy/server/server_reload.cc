@@ -69,7 +69,7 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
     return "leadership: groups, backend, tls, lease, standby, guarded listeners, node.name, node.address, "
            "node.state, and [control] except for its endpoints and secrets, cannot change while a sidecar is "
            "running. Nor can a first `secret` be added, or the last one removed. Restart the sidecars as "
-           "docs/reference/leadership.md describes under \"Changing a running group\"";
+           "docs/leader-election.md describes under \"Changing a running group\"";
 }
 
 // Finds the routes that would lose access to their stored idempotency keys under `next`. The result maps the

@@ -85,7 +85,7 @@ Result<void> check_remembered_stores(const config::Settings& settings, bool allo
         if (!allow_keys) {
             return Error{what + doubt +
                          ". Restore that store, or keep it as the routes' idempotency.previous_store "
-                         "(docs/guides/move-key-store.md). To give up its keys, start once with `outrider "
+                         "(docs/move-key-store.md). To give up its keys, start once with `outrider "
                          "run --allow keys`"};
         }
         log_warning("{}; starting because of --allow keys", what);

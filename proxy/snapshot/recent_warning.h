@@ -70,7 +70,7 @@ inline constexpr RecentWarning::Kind kKeylessRequest{
     .event = "the service accepted a request without an idempotency key:",
     .advice =
         "A duplicate of such a request is executed again. Compare the route's `key` setting with what the "
-        "sender sends, and check that the service rejects unsigned requests (docs/guides/webhooks.md).",
+        "sender sends, and check that the service rejects unsigned requests (docs/webhooks.md).",
     .recent_seconds = 3600,
     .once_a_second = false};
 
@@ -80,7 +80,7 @@ inline constexpr RecentWarning::Kind kUnreadableResponse{
     .event = "a stored response cannot be read:",
     .advice =
         "Its retries get 409 and are not executed. The store's encryption_keys must list every encryption "
-        "key that any sidecar has used within the TTL (docs/guides/store-secrets.md).",
+        "key that any sidecar has used within the TTL (docs/retention.md).",
     .recent_seconds = 3600,
     .once_a_second = true};
 
@@ -102,8 +102,8 @@ inline constexpr RecentWarning::Kind kOtherCredentialsRefusal{
         "rejected a retry whose credentials differ from the original request's; the compared headers are",
     .advice =
         "If clients refresh their token between retries, set idempotency.scope to a verified header that "
-        "identifies the user (docs/guides/token-refresh.md). If a gateway changes a header that is not a "
-        "credential, list it in ignore_headers (docs/reference/idempotency.md).",
+        "identifies the user (docs/tokens-and-graphql.md). If a gateway changes a header that is not a "
+        "credential, list it in ignore_headers (docs/idempotency-rules.md).",
     .recent_seconds = 24 * 3600,
     .once_a_second = true};
 
@@ -111,7 +111,7 @@ inline constexpr RecentWarning::Kind kOtherCredentialsRefusal{
 inline constexpr RecentWarning::Kind kMarkedEarly{
     .subject = "route",
     .event = "a handler called outrider.mark() too early, before any write:",
-    .advice = "Call outrider.mark() last, and never in autocommit mode (docs/guides/exactly-once.md).",
+    .advice = "Call outrider.mark() last, and never in autocommit mode (docs/exactly-once.md).",
     .recent_seconds = 120,
     .once_a_second = true};
 inline constexpr RecentWarning::Kind kNotMarked{
@@ -119,7 +119,7 @@ inline constexpr RecentWarning::Kind kNotMarked{
     .event = "a handler succeeded without a committed outrider.mark():",
     .advice =
         "If a handler omits the call or ignores its error, a request may be executed twice "
-        "(docs/guides/exactly-once.md).",
+        "(docs/exactly-once.md).",
     .recent_seconds = 120,
     .once_a_second = true};
 

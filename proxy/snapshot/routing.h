@@ -6,7 +6,7 @@
 //
 // Many services treat "/Refund" and "/refund/" as "/refund". To keep such spellings from bypassing a guard,
 // an earlier route with a guard also matches a request that differs only in letter case or a trailing slash
-// (docs/explanations/http.md#letter-case-and-trailing-slashes).
+// (docs/http.md#letter-case-and-trailing-slashes).
 //
 // Invariants:
 //   * The chosen route has each kind of guard that the request's own route has. The rule is therefore also

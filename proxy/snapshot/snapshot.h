@@ -52,7 +52,7 @@ struct RouteIdempotency {
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
     // These two count, for each worker, the requests that called outrider.mark() too early, or not at all
-    // (docs/guides/exactly-once.md).
+    // (docs/exactly-once.md).
     std::vector<Counter*> early_marks;
     std::vector<Counter*> unmarked;  // per worker
 

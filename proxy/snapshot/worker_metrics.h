@@ -1,6 +1,6 @@
 // Declares the metrics that a snapshot gives each worker. Each struct points to one worker's own cells in the
 // Registry, so a request updates a metric without a lookup or a lock. The Registry owns the cells.
-// docs/reference/metrics.md describes each metric.
+// docs/metrics.md describes each metric.
 #pragma once
 
 #include <array>

@@ -18,7 +18,7 @@ struct TrafficCounts {
     std::uint64_t retries_refused = 0;  // by the retry budget
 
     // These two count the requests with on_unknown = "exactly-once" that succeeded without outrider.mark(),
-    // or called it too early (docs/guides/exactly-once.md).
+    // or called it too early (docs/exactly-once.md).
     std::uint64_t unmarked = 0;
     std::uint64_t early_marks = 0;
 

@@ -14,7 +14,7 @@
 
 namespace outrider::proxy {
 
-// Names what a request in flight waits for. docs/reference/admin.md explains each value.
+// Names what a request in flight waits for. docs/admin.md explains each value.
 enum class WaitsFor : std::uint8_t {
     kRequestBody,
     kMemory,

@@ -14,7 +14,7 @@ PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
 
 // Returns true if another loopback connection may have a large receive buffer. Together, these buffers may
 // use an eighth of the worker's budget. Further connections get a small buffer, so that unread responses stay
-// in the service (docs/explanations/limits.md).
+// in the service (docs/limits.md).
 //
 // Idle connections count too, because a burst can fill all their buffers at once. It would be too late to
 // limit the buffers once the burst has begun: both shrinking a large buffer and replacing its connection

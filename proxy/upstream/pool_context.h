@@ -87,7 +87,7 @@ struct PoolContext {
     Instant next_port_probe{};
 
     // Returns true if the sidecar may have to close its own port when this cluster
-    // stops listening (docs/guides/client-failover.md).
+    // stops listening (docs/restarts.md).
     bool follows_port() const { return local && settings.limits.hold == Duration(0); }
 
     // Reports that a server has closed a connection, and may be exiting. With follows_port(), the port is

@@ -88,7 +88,7 @@ find_engine() {
 }
 
 # shellcheck disable=SC2034  # its callers use it
-build_by_hand="or install what docs/guides/install.md lists, and no container is needed (Linux only)"
+build_by_hand="or install what docs/install.md lists, and no container is needed (Linux only)"
 
 # build_stage STAGE IMAGE [OPTION…]
 build_stage() {

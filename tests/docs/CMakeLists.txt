@@ -1,4 +1,4 @@
-# Checks README, ARCHITECTURE and docs/ against the tree and the binary. tests/config checks docs/reference/configuration.md.
+# Checks README, ARCHITECTURE and docs/ against the tree and the binary. tests/config checks docs/settings/README.md.
 if(PYTHON3)
   add_test(NAME docs COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/docs.py ${CMAKE_SOURCE_DIR} $<TARGET_FILE:outrider>)
   add_test(NAME docs_selftest COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/docs_selftest.py)

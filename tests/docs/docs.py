@@ -7,7 +7,7 @@ pages.py checks the links. Rules:
   file        a file or directory named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
   toml        each TOML block, also in deploy/, is a whole configuration that `outrider validate` accepts
-  admin       each admin path that a page names is in docs/reference/admin.md, with that method
+  admin       each admin path that a page names is in docs/admin.md, with that method
   subcommand  `outrider NAME --option` is in the binary's --help
   error       a Proxy-Status error is one of proxy/failure/problem.cc
 """
@@ -22,9 +22,9 @@ import textwrap
 from typing import Dict, Iterator, List, NamedTuple, Set, Tuple
 
 NAMED_FILES = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
-ADMIN_REFERENCE = "docs/reference/admin.md"
+ADMIN_REFERENCE = "docs/admin.md"
 # This page shows an invalid file on purpose; tests/config/docs_test.cc checks its examples.
-NOT_WHOLE = {"docs/reference/configuration.md"}
+NOT_WHOLE = {"docs/settings/README.md"}
 # Examples on these pages may omit the listener, the route and the cluster of the smallest config file.
 EXCERPTS = "docs/reference/config-"
 OMITTED = {"[[listener]]": 'name = "inbound"\nlisten = "0.0.0.0:8080"',
@@ -193,7 +193,7 @@ def check_admin(root: str) -> Iterator[Violation]:
     rows = re.findall(r"^\| `(/[\w/{}.]*)` \| (GET|POST) \|", read(root, ADMIN_REFERENCE), re.M)
     served: Dict[str, str] = dict(rows)
     for document in documents(root):
-        if document == "docs/explanations/http.md":  # shows ordinary HTTP requests
+        if document == "docs/http.md":  # shows ordinary HTTP requests
             continue
         text = read(root, document)
         for match in re.finditer(r"`(GET|POST) (/[\w/.]+)", text):
@@ -259,7 +259,7 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
 
 def check_errors(root: str) -> Iterator[Violation]:
     table = read(root, "proxy/failure/problem.cc")
-    for path in ("docs/explanations/http.md", "docs/guides/tls.md", "docs/guides/troubleshooting.md"):
+    for path in ("docs/http.md", "docs/tls.md", "docs/troubleshooting.md"):
         text = read(root, path)
         for match in re.finditer(r"[`=]((?:connection|http|destination|dns|proxy|tls)_[a-z_]+)", text):
             if f'"{match.group(1)}"' not in table:

@@ -17,7 +17,7 @@ from typing import Iterator, List
 
 from docs import LINK, Violation, anchors, at, read, slug, split, tree
 
-GUARANTEES = "docs/explanations/guarantees.md"
+GUARANTEES = "docs/guarantees.md"
 REFERENCE = re.compile(r'(?<![\w./-])(docs/[\w/-]+\.md)(?:#([\w-]+)|,\s+\\?"([^"\\]+)\\?")?')
 # A string literal or a comment may continue on the next line.
 CONTINUATION = re.compile(r'"\n\s*"|\n\s*(?://|#)')

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Enforces docs/reference/compatibility.md: fails if a public name disappears or a default changes.
+"""Enforces docs/upgrades.md: fails if a public name disappears or a default changes.
 
     public_names.py ROOT OUTRIDER             exit 1: public_names.txt and the program disagree
     public_names.py ROOT OUTRIDER --update    adds the new names to that list, but never removes a line
@@ -88,16 +88,16 @@ def documented(root):
                                 ("log-flag", "access-log.md", "Response flags")):
         for cells in rows(root, f"reference/{page}", heading):
             yield from (f"{kind} {name}" for name in code(cells[0]))
-    for name, default, *_ in rows(root, "reference/control-plane.md", "Settings"):
+    for name, default, *_ in rows(root, "control-plane-api.md", "Settings"):
         value = f" = {code(default)[0]}" if default.startswith("`") else ""
         yield from (f"node-setting {one}{value}" for one in code(name))
-    for cells in rows(root, "reference/metrics.md"):
+    for cells in rows(root, "metrics.md"):
         for name in code(cells[0]):
             yield f"metric {name} {cells[1]}"
             yield from (f"metric {name} label {label}" for label in code(cells[2]))
-    for status, error, *_ in rows(root, "reference/errors.md"):
+    for status, error, *_ in rows(root, "errors.md"):
         yield from (f"error {status} {name}" for name in code(error) if status.isdigit())
-    for owner, fields in rows(root, "guides/fleet.md", "JSON output"):
+    for owner, fields in rows(root, "alerts.md", "JSON output"):
         yield from (f"fleet-field {owner}.{name}" for name in dict.fromkeys(code(fields)))
 
 
@@ -105,7 +105,7 @@ def in_sources_and_docs(root):
     """Headers and variables have no table of their own. Those that the docs never mention are internal."""
     for kind, pattern, directories, pages in (
             ("header", r"(?:Outrider|Idempoten\w+)-[A-Z][\w-]*", ("base", "filters", "proxy"), ["**/*.md"]),
-            ("variable", r"OUTRIDER_\w+", ("cli",), ["reference/ctl.md", "guides/exec.md"])):
+            ("variable", r"OUTRIDER_\w+", ("cli",), ["control-plane-api.md", "singletons.md"])):
         used = reference.in_sources(root, f'"({pattern})"', *(f"{one}/**/*.[ch]*" for one in directories))
         mentioned = reference.in_sources(root / "docs", pattern, *pages)
         yield from (f"{kind} {name}" for name in used & mentioned if name not in NOT_COVERED)

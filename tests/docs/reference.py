@@ -149,7 +149,7 @@ def mismatches(root):
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
     code = [f"{directory}/**/*.cc" for directory in ("base", "filters", "proxy", "control")]
     node = in_sources(root, r'control(?:->|\.|\)\.)[\w<:>]+\(\s*"(\w+)"', "config/load_control.cc")
-    variables = set(re.findall(r"`(OUTRIDER_\w+)`", (root / "docs/reference/ctl.md").read_text()))
+    variables = set(re.findall(r"`(OUTRIDER_\w+)`", (root / "docs/control-plane-api.md").read_text()))
     metrics = in_tables(root, "metrics.md")
     documented = in_tables(root, "alerts.md") ^ fleet_alerts(root)
     # Some metrics are registered through a variable, so any string literal may be the name of one.

@@ -19,7 +19,7 @@ COPY = ROOT / "build/planted"
 BUILT = COPY / "build/release"
 TABLE = "tests/planted/bugs.toml"
 BUGS = tomllib.loads((ROOT / TABLE).read_text())
-GUARANTEES = "docs/explanations/guarantees.md"
+GUARANTEES = "docs/guarantees.md"
 # Each guarantee in these sections needs a planted bug.
 SECTIONS = ("Idempotency keys", "Requests and restarts", "Batching", "Leader election", "TLS", "Admin API",
             "Features in real deployments")

@@ -6,7 +6,7 @@
 //   1. During the faults, a careless operator reloads files in any order, skips steps, abandons changes and
 //      takes them up again, and leaves removed machines running. Only Membership::objection() stops the
 //      operator. In quiet intervals, the operator also restarts one member with a wrong file.
-//   2. Without faults, the operator follows docs/guides/change-members.md, perhaps with a dead member. Each
+//   2. Without faults, the operator follows docs/change-members.md, perhaps with a dead member. Each
 //      step must succeed in time, and no step may cost a leader that stays its lease.
 #include <fmt/format.h>
 

@@ -36,7 +36,7 @@ def imports_of_tests(path):
 
 
 def false_guarantees(root):
-    page = root / "docs/explanations/guarantees.md"
+    page = root / "docs/guarantees.md"
     for name, file, said in GUARANTEED_TEST.findall(page.read_text()):
         module = ast.parse((root / file).read_text())
         test = next((node for node in module.body if getattr(node, "name", "") == name), None)

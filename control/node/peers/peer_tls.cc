@@ -96,7 +96,7 @@ std::string peer_failure_text(tls::Failure failure, bool offered_key) {
     if (offered_key && failure.kind == tls::FailureKind::kClosed) {
         return "the peer closed the connection during the TLS handshake. If it has no secret, give both a "
                "common control.secret. If it runs Outrider 1.0.0-rc.1 or earlier, restart all nodes together "
-               "with this release (docs/guides/control-plane-upgrade.md)";
+               "with this release (docs/control-plane-operations.md)";
     }
     return std::string("TLS: ") + failure.reason;
 }

@@ -31,7 +31,7 @@ inline constexpr const char* kPeerSecretDiffers =
 inline constexpr const char* kPeerIsOlder =
     "the peer runs Outrider 1.0.0-rc.1 or earlier, which cannot connect to this release. Stop the `outrider "
     "exec` programs that elect through this control plane, then restart all nodes together with this release "
-    "(docs/guides/control-plane-upgrade.md)";
+    "(docs/control-plane-operations.md)";
 
 struct PeerTls {
     enum class Verdict : std::uint8_t { kAccept, kSecretDiffers, kOlderRelease };

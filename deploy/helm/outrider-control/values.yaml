@@ -10,12 +10,12 @@ imagePullSecrets: []
 # If you list namespaces here, the pods must also be in one of them. Clients need the secret in either case.
 clientNamespaces: []
 
-# Enable this only while you repair a lost volume (docs/guides/control-plane-nodes.md), and disable it afterward.
+# Enable this only while you repair a lost volume (docs/control-plane-operations.md), and disable it afterward.
 # It makes a node without data wait to be added to the cluster again, so a new installation with `join: true`
 # never starts. Nodes read this value only at startup.
 join: false
 
-# Enable mutual TLS in production (see docs/guides/control-plane-tls.md). Changing these values restarts the nodes
+# Enable mutual TLS in production (see docs/control-plane-operations.md). Changing these values restarts the nodes
 # one at a time.
 tls:
   # "optional" or "mutual". If empty, nodes, sidecars and `outrider ctl` use TLS with the secret as the key.

@@ -1,4 +1,4 @@
-# The Redis server that stores the example's idempotency keys (see docs/guides/idempotency-redis.md).
+# The Redis server that stores the example's idempotency keys (see docs/redis.md).
 # While it is down, requests with an idempotency key get 503 and are not executed.
 apiVersion: v1
 kind: Service

@@ -1,7 +1,7 @@
 # Three replicas of a sample service, with sidecars that share idempotency keys:
 #   kubectl apply -k deploy/kubernetes/example
 #
-# ledger.yaml is generated, as docs/guides/kubernetes.md recommends for GitOps. In this directory, run:
+# ledger.yaml is generated, as docs/kubernetes.md recommends for GitOps. In this directory, run:
 #   outrider inject -f source --keys-secret ledger-keys >ledger.yaml
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

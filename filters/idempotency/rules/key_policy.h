@@ -1,5 +1,5 @@
 // Says what each policy does with an idempotency key. proxy/idempotency/request_policy.h derives a request's
-// policy from the settings. docs/explanations/idempotency.md shows this table to users.
+// policy from the settings. docs/idempotency.md shows this table to users.
 #pragma once
 
 #include <chrono>

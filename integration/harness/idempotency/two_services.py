@@ -1,4 +1,4 @@
-"""The sidecars of docs/guides/service-to-service.md, made from that page's text, and a link that can be cut.
+"""The sidecars of docs/timeouts.md, made from that page's text, and a link that can be cut.
 
 test_service_to_service.py tests the guide with this module, and bench/payments measures it.
 """
@@ -10,8 +10,8 @@ from harness.faults.far_link import in_background
 from harness.guide_text import Section
 from harness.sidecar import ConfigText, Sidecar
 
-CALLED = Section("service-to-service", "Configure the called service")
-CALLER = Section("service-to-service", "Configure the caller")
+CALLED = Section("timeouts", "Configure the called service")
+CALLER = Section("timeouts", "Configure the caller")
 
 
 def sidecar_of(section, listen, replacements):

@@ -1,4 +1,4 @@
-"""Reads the commands of docs/guides/kubernetes.md, and runs them as a reader would."""
+"""Reads the commands of docs/kubernetes.md, and runs them as a reader would."""
 import json
 import re
 import shutil
@@ -10,7 +10,7 @@ from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
 from harness.sidecar import wait_until
 
-PAGE = (REPOSITORY / "docs/guides/kubernetes.md").read_text()
+PAGE = (REPOSITORY / "docs/kubernetes.md").read_text()
 DEPLOYMENT = REPOSITORY / "integration/kubernetes/deployment.yaml"
 IMAGE = "registry.example/outrider:1.0.0-rc.1"
 NOT_RUN = {

@@ -1,11 +1,11 @@
-"""The service and the sidecar of docs/guides/batch-own-service.md, from the guide's own text."""
+"""The service and the sidecar of docs/batching.md, from the guide's own text."""
 import json
 
 from harness.idempotency.keyed import post_bytes
 from harness.payments.audited_shop import AuditedShop
 from harness.guide_text import Section
 
-GUIDE = Section("batch-own-service", "Example: Express and PostgreSQL")
+GUIDE = Section("batching", "Example: Express and PostgreSQL")
 SQL, SCRIPT, TOML = GUIDE.blocks
 TABLES = SQL + "GRANT ALL ON bookings TO app"
 # Node loads this code before the guide's script. The code records each query in a journal, in the format that

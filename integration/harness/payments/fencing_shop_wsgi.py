@@ -1,5 +1,5 @@
 """The shop of audited_shop_wsgi.py, with the SQL statements and the error response from
-docs/guides/fencing.md."""
+docs/fencing.md."""
 import os
 import pathlib
 import re
@@ -7,7 +7,7 @@ import re
 import audited_shop_wsgi as shop
 import psycopg2
 
-PAGE = (pathlib.Path(__file__).parents[3] / "docs/guides/fencing.md").read_text()
+PAGE = (pathlib.Path(__file__).parents[3] / "docs/fencing.md").read_text()
 ANNOUNCE, CHECK = re.findall(r"```sql\n(.*?)```", PAGE.replace("$1", "%(token)s"), re.S)
 STATUS, FIELD, VALUE = re.search(r"roll back and respond with (\d+) and `(.+?): (.+?)`", PAGE).groups()
 

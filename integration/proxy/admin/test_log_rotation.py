@@ -9,7 +9,7 @@ import pytest
 
 from harness.sidecar import PROGRAM, Sidecar, app, cluster, route, run, wait_until
 
-PAGE = pathlib.Path(__file__).parents[3] / "docs/reference/access-log.md"
+PAGE = pathlib.Path(__file__).parents[3] / "docs/logs-and-traces.md"
 OK = route(respond={"body": "ok"})
 
 

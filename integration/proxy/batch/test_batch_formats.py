@@ -23,7 +23,7 @@ from harness.wire import RawClient
 LINES = {"format": "lines", "queries": ["db=a", "db=b"]}
 INFLUX = {"format": "influx"}
 FIELD = {"format": "json-field", "items": "/instances", "results": "/predictions"}
-REFERENCE = pathlib.Path(__file__).parents[3] / "docs/reference/batching.md"
+REFERENCE = pathlib.Path(__file__).parents[3] / "docs/batching.md"
 GZIP = [("Content-Encoding", "gzip")]
 FIELDS = [(b"X-Model", b"7"), (b"Set-Cookie", b"a=b"), (b"ETag", b'"1"'), (b"X-Request-Id", b"of-the-call")]
 

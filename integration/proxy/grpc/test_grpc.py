@@ -1,4 +1,4 @@
-"""gRPC calls between grpcio's client and grpcio's server (docs/guides/grpc.md)."""
+"""gRPC calls between grpcio's client and grpcio's server (docs/http2.md)."""
 import os
 import signal
 

@@ -1,5 +1,5 @@
 """Makes the same calls to an unchanged Go gRPC server, directly and through outrider
-(docs/guides/grpc.md)."""
+(docs/http2.md)."""
 import contextlib
 import os
 import pathlib

@@ -1,5 +1,5 @@
 """Paths, ids and statuses arrive as they were sent, and the forwarding headers agree
-(docs/explanations/http.md)."""
+(docs/http.md)."""
 import contextlib
 import subprocess
 

@@ -1,4 +1,4 @@
-"""Clients that send a whole request and close (docs/explanations/http.md, "Client disconnects")."""
+"""Clients that send a whole request and close (docs/http.md, "Client disconnects")."""
 import json
 
 import pytest

@@ -1,4 +1,4 @@
-"""Uploads that are refused or acknowledged early, and slow uploads (docs/explanations/http.md, "Slow
+"""Uploads that are refused or acknowledged early, and slow uploads (docs/http.md, "Slow
 uploads")."""
 import concurrent.futures
 import contextlib

@@ -1,4 +1,4 @@
-"""Calls wait for a busy HTTP/2 server, and flow control slows a burst (docs/explanations/http2.md)."""
+"""Calls wait for a busy HTTP/2 server, and flow control slows a burst (docs/http2.md)."""
 import collections
 import contextlib
 import threading

@@ -1,5 +1,5 @@
 """Tests HTTP/2 from clients: messages, windows, drain, reload, and third-party clients.
-docs/explanations/http2.md lists the guarantees."""
+docs/http2.md lists the guarantees."""
 import contextlib
 import os
 import random

@@ -1,4 +1,4 @@
-"""Tests one attack for each limit in docs/explanations/http2.md, and the legitimate traffic that
+"""Tests one attack for each limit in docs/http2.md, and the legitimate traffic that
 most resembles it.
 
 Meanwhile, a probe sends requests to the same worker on its own connection. It must get every

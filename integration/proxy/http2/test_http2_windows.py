@@ -1,4 +1,4 @@
-"""The windows of HTTP/2 streams grow over a high-latency link (docs/explanations/http2.md).
+"""The windows of HTTP/2 streams grow over a high-latency link (docs/http2.md).
 
 The tests simulate a distant peer by acknowledging SETTINGS late. test_grpc_go.py measures the rate
 over a delayed link.

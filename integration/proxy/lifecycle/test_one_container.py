@@ -1,4 +1,4 @@
-"""`outrider run --to PORT -- COMMAND`, as docs/guides/one-container.md describes it."""
+"""`outrider run --to PORT -- COMMAND`, as docs/hosts.md describes it."""
 import contextlib
 import json
 import os
@@ -223,9 +223,9 @@ def test_a_file_must_say_where_its_command_listens(tmp_path):
 @pytest.mark.skipif(bool(MISSING), reason=MISSING)
 @pytest.mark.parametrize("place", ["command", "Dockerfile", "file"])
 def test_the_documented_lines_keep_a_key_beyond_their_container(place):
-    (dockerfile,) = Section("one-container", "Run Outrider and your service in one Docker container").blocks
-    with_file = Section("one-container", "Use a config file")
-    commands = Section("one-container", "Commands for gunicorn, Node.js and Puma").commands
+    (dockerfile,) = Section("hosts", "Run Outrider and your service in one Docker container").blocks
+    with_file = Section("hosts", "Use a config file")
+    commands = Section("hosts", "Commands for gunicorn, Node.js and Puma").commands
     (line,) = [line for line in commands if "-- node" in line]
     words = {"command": shlex.split(line), "file": shlex.split(with_file.commands[0]),
              "Dockerfile": json.loads(re.search("ENTRYPOINT (.*)", dockerfile)[1])}[place]
@@ -401,7 +401,7 @@ require('http').createServer((request, response) =>
 run ->(env) { [200, {}, [env["REQUEST_METHOD"] == "GET" ? env["PATH_INFO"] : env["rack.input"].read]] }
 """,
 }
-GUNICORN, NODE, NPM, PUMA = Section("one-container", "Commands for gunicorn, Node.js and Puma").commands
+GUNICORN, NODE, NPM, PUMA = Section("hosts", "Commands for gunicorn, Node.js and Puma").commands
 
 
 @pytest.mark.realtime

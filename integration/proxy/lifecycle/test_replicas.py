@@ -1,5 +1,5 @@
 """A sidecar passes on the signals that make callers fail over, such as closed connections and
-GOAWAY (docs/guides/client-failover.md).
+GOAWAY (docs/restarts.md).
 
 A test with the fixture `front` runs twice: with sidecars, and without.
 """

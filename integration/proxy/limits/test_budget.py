@@ -1,5 +1,5 @@
 """One budget limits the memory and the sockets of requests, however few connections carry them
-(docs/explanations/limits.md, "Memory budget"). Slow clients are evicted first, and then new streams
+(docs/limits.md, "Memory budget"). Slow clients are evicted first, and then new streams
 are refused."""
 import contextlib
 import os

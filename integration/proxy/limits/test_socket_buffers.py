@@ -191,7 +191,7 @@ TRANSFERS = {
                                                 (5, 1024, True)])
 @pytest.mark.parametrize("kind", TRANSFERS)
 def test_memory_limit_holds_the_documented_load(kind, column, limit, tls, report):
-    page = (SOURCE / "docs/explanations/limits.md").read_text()
+    page = (SOURCE / "docs/limits.md").read_text()
     count = int(re.search(rf"^\| {kind}.*", page, re.M)[0].split("|")[column].replace(",", ""))
     context = pki.client_context(alpn=["http/1.1"])
     with contextlib.ExitStack() as stack:

@@ -1,6 +1,6 @@
 """Tests each feature in each surrounding condition, such as a proxy in front or a client that retries.
 
-docs/explanations/guarantees.md explains the results to users.
+docs/guarantees.md explains the results to users.
 
 Each cell of TABLE runs its feature's scenario twice in its surrounding: without the feature, and with it.
 The cell counts the orders whose outcome differs, according to the service's own record:
@@ -156,7 +156,7 @@ def leader(shop, prove):
 
 
 def rate_limit_of_guide():
-    (text,) = Section("rate-limits", "Rate limiting").blocks
+    (text,) = Section("load-balancing", "Rate limiting").blocks
     return tomllib.loads(text)["route"][0]["rate_limit"]
 
 

@@ -1,5 +1,5 @@
 """Tests which callers a route accepts, what the service reads, and what two callers never share
-(docs/guides/tls.md)."""
+(docs/tls.md)."""
 import concurrent.futures
 import contextlib
 import hmac

@@ -1,4 +1,4 @@
-"""TLS on listeners and to clusters, renewal and expiry (docs/guides/tls.md)."""
+"""TLS on listeners and to clusters, renewal and expiry (docs/tls.md)."""
 import concurrent.futures
 import os
 import random

@@ -1,4 +1,4 @@
-"""A hostile client attacks each limit in docs/guides/tls.md, while the latency of a legitimate
+"""A hostile client attacks each limit in docs/tls.md, while the latency of a legitimate
 client is measured."""
 import contextlib
 import ctypes

@@ -1,4 +1,4 @@
-"""Tests which client connections may use an upstream connection (docs/explanations/http.md,
+"""Tests which client connections may use an upstream connection (docs/http.md,
 "Upstream connection reuse")."""
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""Health checks can overlap (docs/explanations/resilience.md), and a check whose settings change
+"""Health checks can overlap (docs/load-balancing.md), and a check whose settings change
 runs immediately."""
 import contextlib
 

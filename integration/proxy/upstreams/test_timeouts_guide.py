@@ -1,4 +1,4 @@
-"""Runs the configuration of docs/guides/timeouts.md, and checks what the guide says the caller sees."""
+"""Runs the configuration of docs/timeouts.md, and checks what the guide says the caller sees."""
 import contextlib
 
 from harness import clock

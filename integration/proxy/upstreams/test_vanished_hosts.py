@@ -1,5 +1,5 @@
 """A request to a machine that has vanished eventually fails, but a slow server is never cut off
-(docs/explanations/resilience.md, "Default failure handling").
+(docs/load-balancing.md, "Default failure handling").
 
 The kernel's timers are real, so all scenarios share one wait.
 """

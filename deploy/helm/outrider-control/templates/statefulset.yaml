@@ -7,7 +7,7 @@ metadata:
 spec:
   serviceName: outrider-control
   # Must equal the number of peers. Changing it does not add or remove Raft members
-  # (see docs/guides/control-plane-nodes.md).
+  # (see docs/control-plane-operations.md).
   replicas: 3
   # The first pod cannot become ready until a second one runs. Updates still replace one pod at a time.
   podManagementPolicy: Parallel

@@ -1,5 +1,5 @@
 // Claims one request's idempotency key in two stores, on a route with a previous_store
-// (docs/guides/move-key-store.md). The entry in the new store is the "original", and the entry in the
+// (docs/move-key-store.md). The entry in the new store is the "original", and the entry in the
 // previous store is its "copy". Their ids differ if the stores' namespaces do, so each label names the other
 // entry (rules/label.h).
 //
