@@ -1,7 +1,7 @@
 """Unchanged servers that take many items in one call, for test_batch_servers.py and bench/batch.
 
-Each server has a guide in docs/guides/, and the sidecar's configuration is read from that page. Items are
-numbered, so that a caller can tell whose result it got and how often a row was stored.
+Each server has a section in docs/batching-servers.md, from which the sidecar's configuration is read. Items
+are numbered, so that a caller can tell whose result it got and how often a row was stored.
 
 The servers keep their defaults, except for addresses, directories and usage reports. This module uses only
 the standard library, because the bench has its own package named `harness`.
@@ -16,7 +16,7 @@ import subprocess
 import urllib.parse
 
 HERE = pathlib.Path(__file__).resolve().parent
-GUIDES = HERE.parents[1] / "docs" / "guides"
+PAGE = HERE.parents[1] / "docs" / "batching-servers.md"
 GUIDE_PORT = 8080
 # scripts/setup installs MLflow and llama.cpp from conda-forge into this directory.
 MODELS = "/usr/local/lib/outrider-tests/models/bin"
@@ -69,9 +69,10 @@ class Server:
         """Creates the database or table that the guide writes to."""
 
     def guide(self, language, sidecar_port):
-        """Returns the guide's last block of that language, with this run's ports."""
-        page = (GUIDES / f"{self.name}.md").read_text()
-        block = re.findall(rf"^```{language}\n(.*?)^```$", page, re.M | re.S)[-1]
+        """Returns the block of that language in the server's section, with this run's ports."""
+        (section,) = [text for text in PAGE.read_text().split("\n## ")[1:]
+                      if self.name in text.partition("\n")[0].lower()]
+        (block,) = re.findall(rf"^```{language}\n(.*?)^```$", section, re.M | re.S)
         ports = {GUIDE_PORT: sidecar_port, self.default_port: self.port}
         return re.sub(r"127\.0\.0\.1:(\d+)", lambda found: f"127.0.0.1:{ports[int(found[1])]}", block)
 

@@ -11,7 +11,8 @@ import re
 from typing import NamedTuple
 
 from apps.client import Visit
-from apps.real_servers import DOCS, Server, in_front_of
+from apps.real_servers import Server, in_front_of
+from harness.guide_text import Section
 
 IDEMPOTENT = (b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE")
 
@@ -24,8 +25,8 @@ class Difference(NamedTuple):
 
 def listed():
     """Returns the documented differences as (verb, name). A name may end in `*`."""
-    page = (DOCS / "http.md").read_text()
-    rows = re.findall(r"^\| ([^|`]+) \| ([^|]*`[^|]*) \|", page, re.M)
+    section = Section("http", "Differences from a direct connection")
+    rows = re.findall(r"^\| ([^|`]+) \| ([^|]*`[^|]*) \|", section.text, re.M)
     return {(verb, name.lower()) for verb, names in rows for name in re.findall(r"`([^`]+)`", names)}
 
 

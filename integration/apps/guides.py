@@ -1,6 +1,6 @@
-"""Follows a guide of docs/guides/ as it is written, with its own ports, in namespaces of the test.
+"""Follows docs/web-servers.md as it is written, with its own ports, in namespaces of the test.
 
-Each section of servers.md gives the outrider command and two shell blocks, which start and restart
+Each section of that page gives the outrider command and two shell blocks, which start and restart
 the server. Every other block begins with a comment that names a file, and is appended to that file.
 """
 import concurrent.futures
@@ -59,20 +59,21 @@ class Terminal(Process):
         assert self.alive(), f"{commands}\nfailed:\n{self.log()}"
 
 
-def configuration(name, replacements):
-    """Returns the first TOML block of a guide. Each text to replace must occur in it."""
-    text = re.search(r"^```toml\n(.*?)^```", (DOCS / "guides" / f"{name}.md").read_text(), re.S | re.M)[1]
+def configuration(page, name, replacements):
+    """Returns the one TOML block about `name` on a page. Each text to replace must occur in it."""
+    (text,) = re.findall(r"^```toml\n(.*?)^```", section(name, DOCS / f"{page}.md"), re.S | re.M)
     for old, new in replacements.items():
-        assert old in text, f"the guide {name} has no {old}"
+        assert old in text, f"the configuration for {name} has no {old}"
         text = text.replace(old, new)
     return text
 
 
-def section(name):
-    """Returns the text about one server."""
-    sections = SERVERS.read_text().split("\n## ")
-    (text,) = [text for text in sections if text.split()[0].lower() == name]
-    return text
+def section(name, page=SERVERS):
+    """Returns the sections of a page whose `##` headings contain `name`, with their subsections."""
+    found = [text for text in page.read_text().split("\n## ")[1:]
+             if name.lower() in text.partition("\n")[0].lower()]
+    assert found, f"{page.name} has no heading with {name}"
+    return "\n".join(found)
 
 
 def read(name):

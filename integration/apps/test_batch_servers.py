@@ -1,4 +1,4 @@
-"""Batching in front of unchanged servers, each with the configuration of its guide in docs/guides/."""
+"""Batching in front of unchanged servers, each with its configuration from docs/batching-servers.md."""
 import concurrent.futures
 import contextlib
 import gzip

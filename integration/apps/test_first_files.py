@@ -142,7 +142,8 @@ def test_site_home_page_matches_the_readme_intro():
 
 def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
     with app() as shop:
-        text = configuration("production", {":3000": f":{shop.port}", "${HOME}": str(tmp_path)})
+        text = configuration("production", "Protect the key store",
+                             {":3000": f":{shop.port}", "${HOME}": str(tmp_path)})
         shop.defer_accepts()
         with running(text) as sidecar, clock.stopped():
             statuses = [post(sidecar, f"order-{n}", target="/transfers").status for n in range(21)]
@@ -154,7 +155,7 @@ def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
 
 def test_the_canary_gets_about_a_tenth():
     with apps("stable", "canary") as (stable, canary):
-        text = configuration("traffic-splitting",
+        text = configuration("load-balancing", "Traffic splitting",
                              {':3000"': f':{stable.port}"', ':3001"': f':{canary.port}"'})
         with running(text) as sidecar, sidecar.client() as client:
             served = collections.Counter(client.request(request_bytes()).one("x-app") for _ in range(500))
@@ -167,8 +168,10 @@ def test_each_address_has_its_own_rate_limit():
         with RawClient(sidecar.port, source=source) as client:
             return [client.request(request_bytes()).status for _ in range(count)]
 
-    with app() as shop, running(configuration("rate-limits", {":3000": f":{shop.port}"})) as sidecar, \
-            clock.stopped():
+    def limited(port):
+        return running(configuration("load-balancing", "Rate limiting", {":3000": f":{port}"}))
+
+    with app() as shop, limited(shop.port) as sidecar, clock.stopped():
         assert statuses("127.0.0.1", 21) == [200] * 20 + [429]
         assert statuses("127.0.0.2", 1) == [200]
         clock.advance(1.1)

@@ -1,5 +1,4 @@
-"""Follows the guides in docs/guides/ whose servers start fast. test_guides_long.py has the
-others."""
+"""Follows docs/web-servers.md for the servers that start fast. test_guides_long.py has the others."""
 import pytest
 
 from apps import guides

@@ -1,4 +1,4 @@
-"""The guides of docs/guides/ that test_guides.py leaves out."""
+"""The servers of docs/web-servers.md that test_guides.py leaves out."""
 import pytest
 
 from apps import guides

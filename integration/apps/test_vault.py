@@ -150,7 +150,7 @@ def active_node(nodes):
 def test_requests_follow_the_active_node(tmp_path):
     with contextlib.ExitStack() as stack:
         nodes, token = start_cluster(stack, tmp_path)
-        text = configuration("vault", {"# ca": "ca", "vault-ca.crt": str(ROOT.ca)})
+        text = configuration("leader-recipes", "Vault", {"# ca": "ca", "vault-ca.crt": str(ROOT.ca)})
         sidecar = stack.enter_context(Sidecar(text, listeners="", prefix=nodes[0].prefix))
         environment = {"VAULT_ADDR": f"http://127.0.0.1:{PORT}", "VAULT_TOKEN": token, "HOME": str(tmp_path)}
 

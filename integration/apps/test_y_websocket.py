@@ -40,7 +40,7 @@ class Member(Sidecar):
         self.host_name, self.server, self.control_plane = f"rooms-{number}", server, control_plane
 
     def text(self):
-        self.body = configuration("y-websocket", {
+        self.body = configuration("leader-recipes", "y-websocket", {
             "[node]": f'[node]\nname = "{self.host_name}"',
             "0.0.0.0:8080": f"127.0.0.1:{self.port}", "127.0.0.1:1234": f"127.0.0.1:{self.server.port}",
             **{f"core-{i}:2379": f"127.0.0.1:{node.port}"
