@@ -1,5 +1,5 @@
 // The table of alert kinds. Each row says how the alert affects requests, the canary phase of a rollout, and
-// `outrider check`. The alerts themselves are raised in proxy/admin/.
+// `outrider check`. The alerts themselves are raised in proxy/alerts/.
 //
 // Never change an alert's id: users route alerts by it, and sidecars of different releases exchange it.
 #pragma once

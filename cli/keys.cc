@@ -24,13 +24,13 @@
 #include "cli/ctl/run.h"
 #include "config/text/source.h"
 #include "filters/idempotency/rules/key.h"
-#include "proxy/admin/key_filter.h"
+#include "proxy/reports/key_filter.h"
 
 namespace outrider::cli {
 
 namespace {
 
-// Holds one entry of a store, as proxy/admin/key_search.h describes it.
+// Holds one entry of a store, as proxy/reports/key_search.h describes it.
 using KeyEntry = nlohmann::ordered_json;
 
 // Holds the filters of `keys list`, by their names in the admin API. An empty value matches everything. A

@@ -18,7 +18,7 @@ std::string escaped(std::string_view text);
 
 // Escapes an untrusted message for an element's content, and shows its `commands` as code.
 // Only a backtick at the start of a word opens code, so a client's path keeps its backticks.
-// message() in proxy/admin/elements.js follows the same rule.
+// message() in proxy/pages/elements.js follows the same rule.
 std::string message_html(std::string_view text);
 
 struct Document {

@@ -25,7 +25,7 @@
 #include "control/client/transact.h"
 #include "control/rollout/coordinator.h"
 #include "control/rollout/undo.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/reports/admin_reply.h"
 
 namespace outrider::cli {
 namespace {

@@ -9,7 +9,7 @@
 #include "base/printable.h"
 #include "cli/ctl/rollout_status.h"
 #include "config/text/source.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/reports/admin_reply.h"
 
 namespace outrider::cli {
 namespace {

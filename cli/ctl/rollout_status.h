@@ -10,7 +10,7 @@
 
 #include "cli/ctl/run.h"
 #include "control/rollout/keys.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/reports/admin_reply.h"
 
 namespace outrider::cli {
 

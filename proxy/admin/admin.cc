@@ -11,8 +11,8 @@
 #include "base/callback_scope.h"
 #include "base/cgi_name.h"
 #include "base/log.h"
-#include "proxy/admin/admin_reply.h"
 #include "proxy/admin/overview.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {

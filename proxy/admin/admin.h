@@ -33,47 +33,13 @@
 #include "base/http/metrics_page.h"
 #include "base/http2/server.h"
 #include "base/result.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/server/admin_interface.h"
 
 namespace outrider::proxy {
 
 class Overview;
 class Server;
-
-struct AdminReply {
-    int status = 200;
-    std::string content_type = "application/json";
-    std::string body{};
-    std::string allow{};  // a 405's Allow header
-
-    // This is the Content-Security-Policy. If it is empty, a default applies that forbids scripts and
-    // frames.
-    std::string content_policy{};
-
-    // If this is set, it is sent instead of `body`. Many scrapes share this text (base/http/metrics_page.h).
-    std::string_view metrics_page{};
-};
-
-struct AdminRequest {
-    std::string method;
-    std::string path;
-    std::string query;
-    std::string accept;
-
-    // Holds the segments of the path that stand for the {names} of its row in Admin::routes().
-    std::vector<std::string> parameters{};
-
-    std::string body{};
-
-    // This is true if the request meets the rules at the top of this file, and so may change something.
-    bool from_operator = false;
-
-    // This is true if a page that this request has loaded could make changes.
-    bool page_may_change = false;
-
-    // The sidecar's name, for the title of a page.
-    std::string node{};
-};
 
 inline constexpr const char* kOperatorsOnly =
     "changes require the Unix socket, or a loopback connection with the header Outrider-Admin: 1; they are "

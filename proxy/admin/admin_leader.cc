@@ -9,8 +9,9 @@
 #include "base/units.h"
 #include "config/text/syntax.h"
 #include "proxy/admin/admin.h"
-#include "proxy/admin/admin_reply.h"
 #include "proxy/admin/operation.h"
+#include "proxy/admin/sections.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {

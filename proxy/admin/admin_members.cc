@@ -9,8 +9,10 @@
 #include "base/log.h"
 #include "base/units.h"
 #include "config/text/syntax.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/admin/admin.h"
+#include "proxy/admin/sections.h"
 #include "proxy/gossip/gossip.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {

@@ -9,7 +9,7 @@
 #include "base/contains.h"
 #include "base/units.h"
 #include "proxy/admin/admin.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {

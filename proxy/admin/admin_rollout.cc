@@ -1,6 +1,7 @@
 // /rollout shows which config version this sidecar serves, and why.
 #include "proxy/admin/admin.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/admin/sections.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server/server.h"
 

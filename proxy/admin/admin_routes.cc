@@ -5,9 +5,9 @@
 #include <variant>
 
 #include "proxy/admin/admin.h"
-#include "proxy/admin/admin_reply.h"
-#include "proxy/admin/html_pages.h"
 #include "proxy/admin/operation.h"
+#include "proxy/pages/html_pages.h"
+#include "proxy/reports/admin_reply.h"
 
 namespace outrider::proxy {
 

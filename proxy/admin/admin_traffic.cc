@@ -1,6 +1,8 @@
 // Shows the requests in flight and the per-path statistics. Clients choose the paths and request IDs in this
 // data, so it is kept out of the metrics and off the status port.
-#include "proxy/admin/admin_reply.h"
+#include "proxy/admin/admin.h"
+#include "proxy/admin/sections.h"
+#include "proxy/reports/admin_reply.h"
 #include "proxy/server/server.h"
 #include "proxy/telemetry/traffic_report.h"
 

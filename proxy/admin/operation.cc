@@ -8,7 +8,7 @@
 
 #include "base/contains.h"
 #include "base/http/message.h"
-#include "proxy/admin/admin_reply.h"
+#include "proxy/reports/admin_reply.h"
 
 namespace outrider::proxy {
 

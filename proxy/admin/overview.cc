@@ -4,9 +4,11 @@
 #include <utility>
 
 #include "base/uv/acceptor.h"
-#include "proxy/admin/headline.h"
-#include "proxy/admin/store_alerts.h"
-#include "proxy/admin/traffic_alerts.h"
+#include "proxy/admin/sections.h"
+#include "proxy/alerts/headline.h"
+#include "proxy/alerts/store_alerts.h"
+#include "proxy/alerts/traffic_alerts.h"
+#include "proxy/reports/duplicates_report.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {

@@ -13,9 +13,9 @@
 #include <vector>
 
 #include "proxy/admin/admin.h"
-#include "proxy/admin/alerts.h"
-#include "proxy/admin/control_plane_probe.h"
-#include "proxy/admin/store_monitor.h"
+#include "proxy/alerts/alerts.h"
+#include "proxy/alerts/control_plane_probe.h"
+#include "proxy/alerts/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
 #include "proxy/telemetry/traffic_minute.h"
 #include "proxy/telemetry/traffic_report.h"

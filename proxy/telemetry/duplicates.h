@@ -1,5 +1,5 @@
 // Implements `observe_duplicates`: it counts the requests that reach the service more than once, and records
-// why. proxy/admin/duplicates_report.cc shows the result. Only digests, counts and names are kept. The
+// why. proxy/reports/duplicates_report.cc shows the result. Only digests, counts and names are kept. The
 // digests are XXH3 with a secret seed, and serve only for statistics.
 //
 // A *duplicate* has the same idempotency key or the same content as an earlier

@@ -144,7 +144,7 @@ def alerts(root):
 def mismatches(root):
     """Maps each handwritten page to the names that appear only on the page or only in the sources."""
     declared = {row[0] for row in alert_rows(root)}
-    raised = in_sources(root, r'\.id = \{"([a-z_ ]+)"', "proxy/admin/*.cc")
+    raised = in_sources(root, r'\.id = \{"([a-z_ ]+)"', "proxy/alerts/*.cc")
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
     code = [f"{directory}/**/*.cc" for directory in ("base", "filters", "proxy", "control")]

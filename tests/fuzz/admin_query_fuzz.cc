@@ -16,9 +16,9 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/hex.h"
-#include "proxy/admin/admin_reply.h"
-#include "proxy/admin/html_pages.h"
 #include "proxy/admin/operation.h"
+#include "proxy/pages/html_pages.h"
+#include "proxy/reports/admin_reply.h"
 
 namespace {
 using namespace outrider;

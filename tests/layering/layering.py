@@ -46,7 +46,8 @@ NODE = directories("control/node", "environment storage peers . api process")
 CLI = directories("cli", "common check ctl demo exec top .")
 PROXY = directories("proxy",
                     "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
-                    "rollout request layers idempotency batch leader_routing server admin")
+                    "rollout request layers idempotency batch leader_routing server reports alerts pages "
+                    "admin")
 
 # Maps each layer to the other layers that it may include. The longest matching prefix of a file's path
 # determines its layer: base/uv/loop.cc belongs to base/uv, and base/units.h to base (which is pure, and does

@@ -55,6 +55,8 @@ class Layers(unittest.TestCase):
                 ("config/rules/route.cc", "config/load.h"),
                 ("proxy/request/call.cc", "proxy/layers/relay.h"),
                 ("proxy/server/server.cc", "proxy/admin/admin.h"),
+                ("proxy/alerts/alerts.cc", "proxy/pages/html_pages.h"),
+                ("proxy/pages/html_pages.cc", "proxy/admin/admin.h"),
                 ("filters/limit.cc", "proxy/request/router.h"),
                 ("proxy/request/router.cc", "cli/main.h"),
                 ("proxy/request/router.cc", "tests/fake.h"),

@@ -5,7 +5,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "proxy/admin/traffic_alerts.h"
+#include "proxy/alerts/traffic_alerts.h"
 #include "proxy/telemetry/traffic_report.h"
 
 namespace outrider::proxy::path_table_test {

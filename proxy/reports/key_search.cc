@@ -1,0 +1,158 @@
+#include "proxy/reports/key_search.h"
+
+#include <algorithm>
+#include <set>
+#include <utility>
+
+#include <fmt/core.h>
+
+namespace outrider::proxy {
+
+namespace {
+using idempotency::KeyPage;
+using idempotency::KeyPhase;
+using idempotency::KeyView;
+
+constexpr std::size_t kMatchesMax = 100;
+
+struct RunningSearch {
+    // The pointer is weak, because the store may call back with an error while it is being destroyed.
+    std::weak_ptr<idempotency::Store> store;
+    KeySearch search;
+    std::function<void(Result<KeyPage>)> done;
+    std::vector<KeyView> found{};
+    std::set<idempotency::Digest> seen{};
+    std::size_t steps = 0;
+};
+
+void keep_newest_keys(RunningSearch& running) {
+    std::vector<KeyView>& found = running.found;
+    std::ranges::stable_sort(found, std::greater(),
+                             [](const KeyView& key) { return key.claimed.unix_micros; });
+    for (; found.size() > running.search.newest; found.pop_back())
+        running.seen.erase(found.back().id);
+}
+
+void take_step(const std::shared_ptr<RunningSearch>& running) {
+    const auto store = running->store.lock();
+    if (!store) {
+        running->done(Error{"the store is closed"});
+        return;
+    }
+    store->list(running->search.query, [running](Result<KeyPage> page) {
+        if (!page) {
+            running->done(std::move(page));
+            return;
+        }
+        KeySearch& search = running->search;
+        for (KeyView& entry : page->keys) {
+            if (!search.filter.matches(entry)) continue;
+            if (running->seen.insert(entry.id).second) running->found.push_back(std::move(entry));
+        }
+        if (search.newest != 0) keep_newest_keys(*running);
+
+        ++running->steps;
+        const bool is_full = search.newest == 0 && running->found.size() >= search.keys_max;
+        if (page->cursor.empty() || is_full || running->steps >= search.steps_max) {
+            running->done(KeyPage{std::move(running->found), std::move(page->cursor)});
+            return;
+        }
+        search.query.cursor = std::move(page->cursor);
+        take_step(running);
+    });
+}
+
+std::string ascii_quoted(std::string_view text) {
+    return Json(text).dump(-1, ' ', /*ensure_ascii=*/true, Json::error_handler_t::replace);
+}
+
+}  // namespace
+
+void search_keys(const std::shared_ptr<idempotency::Store>& store, KeySearch search,
+                 std::function<void(Result<KeyPage>)> done) {
+    take_step(std::make_shared<RunningSearch>(RunningSearch{store, std::move(search), std::move(done)}));
+}
+
+void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
+                  const std::string& route, std::function<void(Result<KeyPage>)> done) {
+    const KeySearch search{.query = {.phase = std::nullopt, .key = name, .cursor = ""},
+                           .filter = {.route = route},
+                           .keys_max = kMatchesMax};
+    const auto by_key = std::make_shared<RunningSearch>(RunningSearch{store, search, std::move(done)});
+    const auto id = idempotency::parse_digest(name);
+    if (!id) {
+        take_step(by_key);
+        return;
+    }
+    store->inspect(*id, [by_key, id](Result<KeyView> entry) {
+        if (!entry) {
+            by_key->done(entry.error());
+            return;
+        }
+        if (entry->phase == KeyPhase::kAbsent) {
+            take_step(by_key);
+            return;
+        }
+        entry->id = *id;
+        by_key->done(KeyPage{.keys = {std::move(*entry)}, .cursor = ""});
+    });
+}
+
+std::string_view cause_text(const KeyView& entry) {
+    if (entry.needs_review()) return "the service responded with a server error, which has blocked a retry";
+    switch (entry.why) {
+        case idempotency::UnknownReason::kAborted:
+            return "the connection to the service was lost";
+        case idempotency::UnknownReason::kLeasePassed:
+            return "its sidecar was lost, or got no response in time";
+        case idempotency::UnknownReason::kRestart:
+            return "the sidecar restarted before the response arrived";
+        case idempotency::UnknownReason::kUnmarked:
+            return "the service responded with a 2xx but did not call outrider.mark()";
+        case idempotency::UnknownReason::kEarlyMark:
+            return "the service called outrider.mark() before any write and did not respond with a 2xx";
+    }
+    return "";
+}
+
+Json entry_json(const std::string& store, const KeyView& entry) {
+    const idempotency::RequestName request = idempotency::parse_request_name(entry.label.request);
+    Json out = {{"id", entry.id.hex()},
+                {"store", store},
+                {"route", entry.label.route},
+                {"key", entry.label.key},
+                {"service", request.service},
+                {"method", request.method},
+                {"path", request.path},
+                {"request_id", request.id},
+                {"state", state_name(entry.phase)}};
+    out["key_digest"] = idempotency::client_key_digest(entry.label.key).hex();
+    if (entry.phase == KeyPhase::kUnknown || entry.needs_review()) out["cause"] = cause_text(entry);
+    if (entry.phase == KeyPhase::kDone) {
+        if (entry.status != 0) out["status"] = entry.status;
+        out["replayable"] = entry.replayable;
+        if (entry.replayable) out["response_bytes"] = entry.response_bytes;
+    }
+    out["generation"] = entry.generation;
+    out["claimed"] = rfc3339(entry.claimed);
+    if (entry.lease_end) out["lease_end"] = rfc3339(*entry.lease_end);
+    // The time is rounded up to a whole second, so that the deadline has really passed at the time shown.
+    if (entry.phase != KeyPhase::kDone)
+        out["attempt_end"] = rfc3339({entry.attempt_end.unix_micros + 999'999});
+    out["expires"] = rfc3339(entry.expires);
+    return out;
+}
+
+std::string entry_text(const KeyView& entry) {
+    const idempotency::KeyLabel& label = entry.label;
+    const idempotency::RequestName request = idempotency::parse_request_name(label.request);
+    std::string target;
+    if (!request.method.empty())
+        target = ", " + ascii_quoted(fmt::format("{} {}", request.method, request.path));
+    if (!request.service.empty()) target += " of service " + ascii_quoted(request.service);
+    return fmt::format("key {} (route {}, request {}{}, claimed {}, id {})", ascii_quoted(label.key),
+                       ascii_quoted(label.route), ascii_quoted(request.id), target, rfc3339(entry.claimed),
+                       entry.id.hex());
+}
+
+}  // namespace outrider::proxy
