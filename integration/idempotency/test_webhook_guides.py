@@ -23,9 +23,23 @@ PAGE = (HERE.parents[1] / "docs/webhooks.md").read_text()
 SECRET = "whsec_" + base64.b64encode(b"a secret of the test").decode()
 
 
+def section(title):
+    return PAGE.split(f"\n### {title}\n")[1].split("\n##")[0]
+
+
 def block(title, language):
-    section = PAGE.split(f"\n### {title}\n")[1].split("\n### ")[0]
-    return re.search(rf"```{language}\n(.*?)```", section, re.S).group(1)
+    return re.search(rf"```{language}\n(.*?)```", section(title), re.S).group(1)
+
+
+def config_of(title):
+    """Returns a sender's config file. A section without one lists the lines that differ from Stripe's."""
+    if "```toml" in section(title):
+        return block(title, "toml")
+    text = block("Stripe", "toml")
+    for line, name in re.findall(r"(?m)^    ((\w+) = .*)$", section(title)):
+        text, count = re.subn(rf"(?m)^{name} = .*$", line, text)
+        assert count == 1, line
+    return text
 
 
 class Receiver(Process):
@@ -75,7 +89,7 @@ class DebianWebhook(Receiver):
 
 @contextlib.contextmanager
 def guide(title, receiver):
-    text = block(title, "toml").replace(":3000", f":{receiver.port}")
+    text = config_of(title).replace(":3000", f":{receiver.port}")
     with receiver, Sidecar("", listeners=lambda made: text.replace(":8080", f":{made.port}")) as sidecar:
         yield sidecar
 
