@@ -10,40 +10,19 @@
 //   * DuplicateObserver: the digests and paths of observe_duplicates
 #pragma once
 
-#include <atomic>
 #include <functional>
 #include <memory>
-#include <optional>
 #include <string>
 #include <thread>
 #include <unordered_map>
 #include <vector>
 
-#include "base/http1/server_connection.h"
 #include "base/member_timer.h"
 #include "base/uv/acceptor.h"
 #include "proxy/request/worker_context.h"
-#include "proxy/server/evictor.h"
+#include "proxy/server/client_connections.h"
 
 namespace outrider::proxy {
-
-// Holds the counts from which the workers decide whether to accept a new connection, and which of
-// them serves it.
-struct Placement {
-    Placement(unsigned workers, Bytes budget_bytes) : open(workers), budget(budget_bytes.value, workers) {}
-    struct alignas(64) Count {
-        std::atomic<std::int64_t> value{0};
-    };
-
-    std::vector<Count> open;           // client connections, by worker
-    std::atomic<std::int64_t> max{0};  // limits all client connections
-
-    // Each worker may keep this many idle upstream connections that are reserved for one client.
-    std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};
-
-    Budget::Shared budget;  // also counts all connections
-    IdleEvictions idle_evictions;
-};
 
 struct WorkerReport {
     std::vector<ClusterReport> clusters;
@@ -64,7 +43,7 @@ class Worker final : public WorkerContext {
     void start();
 
     // Takes all workers, including this one, in the order of their indexes. Call it before start().
-    void set_peers(std::vector<Worker*> peers);
+    void set_peers(const std::vector<Worker*>& peers);
 
     // Makes new requests use `snapshot`. `endpoints` holds each cluster's endpoints, by the cluster's name.
     void publish(std::shared_ptr<const Snapshot> snapshot,
@@ -129,16 +108,15 @@ class Worker final : public WorkerContext {
     // Passes this worker's paths and requests in flight to `done`.
     void report_traffic(std::function<void(WorkerTraffic)> done);
 
-    std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
+    std::int64_t connections() const { return connections_.count(); }
 
     // Returns how many requests were ended for lack of memory or file descriptors.
-    std::uint64_t evicted() const { return evictor_.evicted() + uploads_.evicted(); }
+    std::uint64_t evicted() const { return connections_.evicted() + uploads_.evicted(); }
 
     // Returns true until every socket from listen() is closed. Afterwards the worker accepts no connection.
-    bool accepting() const { return listening_sockets_.load() != 0; }
+    bool accepting() const { return connections_.accepting(); }
 
   private:
-    class Listener;
     void run();
     void apply(const std::shared_ptr<const Snapshot>& snapshot,
                std::unordered_map<std::string, EndpointSet> endpoints);
@@ -150,25 +128,11 @@ class Worker final : public WorkerContext {
     void close_unused_stores();
     void stop_after_reports(Instant deadline, const std::function<void()>& stopped);
     void close_stores();
-    void on_accept(Listener& listener, int fd);
-    void place_at_limit(const std::string& listener, int fd, std::size_t acceptor);
-    void place(const std::string& listener, int fd, std::size_t target, bool full);
-    void serve(const std::string& listener, int fd, bool full);
-    bool close_idle_connection(Duration idle_min, IdleEvictions::Reason reason);
-    bool close_stalled_connection();
-    bool connections_scarce();
-    std::optional<Duration> idle_limit_for_descriptors() const;
-    void on_descriptor_needed();
-    void free_descriptors();
-    Evictor::Candidates eviction_candidates();
-
-    Placement& placement_;
-    std::vector<Worker*> peers_;
 
     // A cluster that a reload has removed stays in this map while requests need it.
     std::unordered_map<std::string, Ref<WorkerCluster>> clusters_;
 
-    std::unordered_map<std::string, std::unique_ptr<Listener>> listeners_;
+    ClientConnections connections_;
     struct StoreConnection {
         std::shared_ptr<idempotency::Store> store;
         std::shared_ptr<idempotency::StoreClient> client;  // shared with the routes
@@ -176,26 +140,7 @@ class Worker final : public WorkerContext {
     };
 
     std::unordered_map<std::string, StoreConnection> stores_;  // by name
-    std::atomic<unsigned> listening_sockets_{0};
-    bool draining_ = false;
-    bool stopped_ = false;
-
-    // Counts the connections that close_idle_connection() has already taken out of client_connections.
-    std::size_t released_early_ = 0;
-
-    // connections_scarce() caches the number of this worker's connections that are not idle.
-    std::int64_t busy_connections_ = 0;
-    Instant recount_busy_at_ = Instant::min();
-
-    // After a search of all connections has found no idle one, the next full search waits until this time.
-    // Other workers also read this value.
-    std::atomic<Instant> none_idle_until_{Instant::min()};
-
-    // True while another worker's request to run free_descriptors() is queued on this worker's loop.
-    std::atomic<bool> asked_for_descriptors_{false};
-    MemberTimer<&Worker::free_descriptors> descriptors_timer_{*this};
     MemberTimer<&Worker::close_unused_stores> unused_stores_timer_{*this};
-    Evictor evictor_{loop_, placement_.idle_evictions, [this] { return eviction_candidates(); }};
     std::thread thread_;
 };
 
