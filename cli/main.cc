@@ -106,7 +106,7 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "--path --route ",
      "--keys protects all paths; to configure individual routes, start from --print-config"},
     {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
-    {"inject", "--key-header --key-ttl --key-window --header --ttl ",
+    {"inject", "--key-header --key-ttl --header --ttl ",
      "set idempotency.header or idempotency.ttl in a file, and pass it with --config-file"},
     {"run", "--retention --expiry --expiration ", "use --key-ttl to set how long idempotency keys are kept"},
     {"run", "--idempotency --idempotent --dedup --database --dsn --storage --data --dir ",
@@ -152,46 +152,6 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
      "use --group for the name of the [leadership.NAME] table"},
     {"apply", "-f --file -c --config ", "pass the file as an argument, without an option"},
 };
-
-// Describes an option that was renamed after 0.9. Old names are translated before parsing, so that help and
-// suggestions never show them.
-struct DeprecatedOption {
-    std::string_view command;
-    std::string_view subcommand;  // empty if the command has none
-    const char* old_name;
-    const char* name;
-    const char* implied_value;  // null if the old option required a value
-};
-constexpr DeprecatedOption kDeprecatedOptions[] = {
-    {"run", "", "--fence", "--exactly-once", "true"},
-    {"run", "", "--key-window", "--key-ttl", nullptr},
-    {"inject", "", "--fence", "--exactly-once", "true"},
-    {"inject", "", "--config", "--config-map", nullptr},
-    {"ctl", "apply", "--watch", "--canary-duration", nullptr},
-};
-
-// Replaces each use of `option` in `arguments`, and returns whether there was one. The arguments after `--`
-// belong to another program.
-bool replace_option(const DeprecatedOption& option, std::vector<std::string>& arguments) {
-    if (arguments.size() < 2 || arguments[1] != option.command) return false;
-    if (!option.subcommand.empty() && !outrider::contains(arguments, std::string(option.subcommand)))
-        return false;
-
-    bool replaced = false;
-    for (std::size_t i = 2; i < arguments.size() && arguments[i] != "--"; ++i) {
-        std::string& argument = arguments[i];
-        const std::size_t name_size = std::min(argument.find('='), argument.size());
-        if (argument.substr(0, name_size) != option.old_name) continue;
-
-        const bool has_value = argument.size() > name_size + 1 ||
-                               (i + 1 < arguments.size() && !arguments[i + 1].starts_with('-'));
-        const bool implies_value = !has_value && option.implied_value != nullptr;
-        argument = option.name +
-                   (implies_value ? std::string("=") + option.implied_value : argument.substr(name_size));
-        replaced = true;
-    }
-    return replaced;
-}
 
 // Holds the options' values, to which CLI11 keeps references. The chosen command runs during the parse.
 class CommandLine {
@@ -668,11 +628,6 @@ void CommandLine::report_usage_error(const CLI::ParseError& error) {
 
 int CommandLine::run(int argc, char** argv) {
     arguments_.assign(argv, argv + argc);
-    for (const DeprecatedOption& option : kDeprecatedOptions) {
-        if (replace_option(option, arguments_))
-            std::fprintf(stderr, "outrider: warning: %s is deprecated; use %s\n", option.old_name,
-                         option.name);
-    }
 
     // Disable CLI11's own configuration files, which Outrider does not use. In such a file, `ctl --key` and
     // the argument `key` would have the same name, and CLI11 2.7 rejects that conflict even if no file is

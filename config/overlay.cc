@@ -6,6 +6,7 @@
 
 #include "base/contains.h"
 #include "config/file_references.h"
+#include "config/old_spellings.h"
 #include "config/resources.h"
 #include "config/rules/catch_all.h"
 #include "config/rules/shadowed_routes.h"
@@ -133,11 +134,12 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
 
 // Returns the routes and clusters of the service's current config version. That version may be invalid on
 // this sidecar, but it is only needed for a comparison, so its errors are ignored.
-Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup& env) {
+Settings settings_in_use(const Value& own, Value in_use, const EnvLookup& env) {
     const auto allowed = routing_variables(own);
     const EnvLookup limited = [&](const std::string& name) {
         return allowed.contains(name) ? env(name) : std::nullopt;
     };
+    migrate_old_spellings(in_use, limited);
 
     Diagnostics ignored("");
     ReadContext context{ignored, limited};
@@ -239,12 +241,13 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     Diagnostics diagnostics(version.name);
     const Value& own_document = own.document;
     Value version_document = parse_version(version.text, diagnostics);
-    // Older releases of `outrider ctl` stored the whole file as a version.
+    // A version replaces the routes and clusters and nothing else, whatever its text contains.
     std::erase_if(version_document.members, [](const Member& section) { return !is_routing(section.key); });
     check_variables(own_document, version_document, diagnostics);
     // If the version uses a variable that it may not read, stop before reading any values. A later diagnostic
     // could leak information about that variable, even without quoting its value.
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
+    migrate_old_spellings(version_document, env);
 
     LoadResult result;
     if (proposal == nullptr) diagnostics.tolerate_hazards(result.hazards);

@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
+#include "config/old_spellings.h"
 #include "config/rules/catch_all.h"
 #include "config/sections.h"
 #include "config/text/credentials.h"
@@ -110,6 +111,7 @@ Settings routing_settings(Value document, std::string_view service) {
     insert_placeholders(document, "");
     Diagnostics ignored("");
     const EnvLookup no_environment;
+    migrate_old_spellings(document, no_environment);
     ReadContext context{ignored, no_environment};
     const Value nothing;
     TableReader root(context, nothing, "");
@@ -337,7 +339,10 @@ std::string canonical_routing(std::string_view file) {
 
 VersionText version_from(const std::string& name, std::string_view file, std::string_view service) {
     Diagnostics diagnostics(name);
-    const Value document = parse_version(file, diagnostics);
+    Value document = parse_version(file, diagnostics);
+    // A sidecar cannot tell a new version from a stored one that `undo` restores, so it would accept these.
+    for (const OldSpelling& found : migrate_old_spellings(document, {}))
+        diagnostics.error(found.at, found.key, "is no longer supported; " + found.advice);
     const std::vector<std::string> known = section_names();
     VersionText out;
     for (const Member& section : document.members) {

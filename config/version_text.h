@@ -40,8 +40,8 @@ struct VersionText {
 };
 
 // Makes a version of `service` from `file`, the text of a sidecar's file. `name` labels the mistakes. These
-// are the errors of parse_version(), unknown sections, and a node.service that names another service. The
-// sidecars check everything else.
+// are the errors of parse_version(), unknown sections, old spellings (old_spellings.h), and a node.service
+// that names another service. The sidecars check everything else.
 VersionText version_from(const std::string& name, std::string_view file, std::string_view service);
 
 struct LostSafetyCheck {

@@ -26,7 +26,6 @@ SAMPLES = 20  # sampled keys per step
 ROUNDS = 5
 ROUND_KEYS_MAX = 60_000
 
-# This uses `window`, the deprecated name of `ttl`, so that --baseline can be a program of 0.9.
 CONFIG = """
 admin.listen = "127.0.0.1:{admin}"
 log.access = "off"
@@ -40,7 +39,7 @@ listener = "in"
 match.path_prefix = "/api/short/"
 cluster = "app"
 timeout = "10s"
-idempotency = {{store = "keys", window = "10s"}}
+idempotency = {{store = "keys", ttl = "10s"}}
 
 [[route]]
 name = "day"

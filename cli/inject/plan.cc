@@ -14,6 +14,7 @@
 #include "cli/inject/autoscalers.h"
 #include "cli/inject/control.h"
 #include "cli/inject/file_changes.h"
+#include "cli/inject/known_annotations.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/scraping.h"
 #include "cli/inject/sidecar_file.h"
@@ -75,22 +76,8 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
                                     name, shell_word(name + "/KEY"))};
 }
 
-// Returns the name of the annotation in which the workload lists its exactly-once paths. The deprecated name
-// must still be read. Otherwise, injecting a manifest from 0.9 again would silently remove its exactly-once
-// routes.
-const char* exactly_once_annotation(const Workload& workload) {
-    const Json& old_value = at(workload.annotations(), kDeprecatedExactlyOnceAnnotation);
-    if (old_value.is_null()) return kExactlyOnceAnnotation;
-    const Json& value = at(workload.annotations(), kExactlyOnceAnnotation);
-    if (!value.is_null() && value != old_value)
-        throw InjectRefusal{
-            fmt::format("the pod annotations {0} and {1} differ; {0} is deprecated, so delete it",
-                        kDeprecatedExactlyOnceAnnotation, kExactlyOnceAnnotation)};
-    return kDeprecatedExactlyOnceAnnotation;
-}
-
 config::ExactlyOnceOption annotated_exactly_once(const Workload& workload) {
-    const char* const name = exactly_once_annotation(workload);
+    const char* const name = kExactlyOnceAnnotation;
     const Json& annotation = at(workload.annotations(), name);
     if (annotation.is_null()) return {};
     std::vector<std::string> words;
@@ -176,7 +163,7 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
 // The workload's annotation takes precedence over --exactly-once. That option applies to every workload in
 // the input, including any whose handlers do not call outrider.mark().
 void choose_exactly_once(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
-    const char* const name = exactly_once_annotation(workload);
+    const char* const name = kExactlyOnceAnnotation;
     const std::string annotation = workload.annotation(name);
     if (annotation.empty()) {
         plan.exactly_once = options.exactly_once;
@@ -504,43 +491,6 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
     throw InjectRefusal{"with --config-file, the sidecar's config would be invalid: " + why};
 }
 
-// Refuses a config with on_unknown = "exactly-once" if the sidecar would run a 0.x image, because such an
-// image rejects that value at startup. This can happen because the sidecar keeps the image of an earlier
-// injection unless --image is given. The check is skipped if the earlier config already has the value: the
-// image then evidently accepts the value, whatever its tag says.
-void refuse_old_image(const Workload& workload, const InjectPlan& plan) {
-    const auto has_new_spelling = [](const std::string& file) {
-        return file.find("\"exactly-once\"") != std::string::npos;
-    };
-    if (!plan.image.empty() || !has_new_spelling(plan.file) ||
-        has_new_spelling(workload.annotation(kFileAnnotation)))
-        return;
-
-    const std::string image = text_of(at(workload.earlier_sidecar(), "image"));
-    // Look for a tag that begins with "0.". Searching after the last slash skips a registry's port, and a
-    // digest never begins with "0.".
-    if (image.find(":0.", image.rfind('/') + 1) == std::string::npos) return;
-    throw InjectRefusal{
-        fmt::format("the sidecar's image {} does not understand on_unknown = \"exactly-once\", and "
-                    "would fail to start; pass --image with an image of this release",
-                    image)};
-}
-
-// Refuses to write `idempotency = false` for a sidecar that would reject it at startup. If the earlier
-// injection was given that line and dropped it, it was made by a release whose sidecar does not know the
-// line.
-void refuse_image_without_opt_out(const Workload& workload, const InjectPlan& plan) {
-    const auto opts_out = [](const std::string& file) {
-        return file.find("\nidempotency = false\n") != std::string::npos;
-    };
-    if (!plan.image.empty() || !opts_out(plan.file) || workload.earlier_sidecar().is_null()) return;
-    if (!opts_out(workload.annotation(kChangesAnnotation)) || opts_out(workload.annotation(kFileAnnotation)))
-        return;
-    throw InjectRefusal{
-        "the sidecar's image may be too old to understand idempotency = false, and would then fail to start; "
-        "pass --image with an image of this release"};
-}
-
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.inbound = plan.upstream.has_value();
     require_choice_of_keys(workload, plan);
@@ -646,6 +596,7 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
 }  // namespace
 
 InjectPlan plan_injection(const Workload& workload, const InjectOptions& options) {
+    refuse_unknown_annotations(workload);
     InjectPlan plan = earlier_options(workload);
     const bool options_changed = take_options(workload, options, plan);
     plan.containers = containers_with_probes(workload);
@@ -659,11 +610,7 @@ InjectPlan plan_injection(const Workload& workload, const InjectOptions& options
     if (plan.service.empty()) plan.service = service_name(workload, plan);
     if (plan.standby == config::Standby::kHot) plan.scrape_paths = find_scrape_paths(workload, plan);
     if (plan.cold()) plan_wrapper(workload, plan);
-    if (!plan.custom_config) {
-        plan_with_written_file(workload, plan);
-        refuse_old_image(workload, plan);
-        refuse_image_without_opt_out(workload, plan);
-    }
+    if (!plan.custom_config) plan_with_written_file(workload, plan);
     refuse_local_store(workload, plan);
     return plan;
 }

@@ -19,13 +19,11 @@
 
 namespace outrider::cli {
 
-// These annotations belong to the pod template.
+// These annotations belong to the pod template. Each must also be listed in known_annotations.cc.
 inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kChangesAnnotation = "outrider/config-file";
 inline constexpr const char* kKeysAnnotation = "outrider/keys-secret";
 inline constexpr const char* kExactlyOnceAnnotation = "outrider/exactly-once";
-// This is the name that 0.9 gave to the annotation above.
-inline constexpr const char* kDeprecatedExactlyOnceAnnotation = "outrider/fence";
 inline constexpr const char* kAcceptLossAnnotation = "outrider/accept-loss";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";

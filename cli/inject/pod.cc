@@ -83,13 +83,6 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     sidecar["resources"] = sidecar_resources(workload, at(shipped, "resources"));
     for (const char* key : {"readinessProbe", "livenessProbe"})
         sidecar[key]["httpGet"]["port"] = plan.probe_port;
-
-    // Version 0.8 injected an HTTP startup probe, which must be removed because the API server rejects a
-    // probe with two actions. For an object from a live cluster, set the field to null instead of omitting
-    // it: `kubectl apply` does not remove an omitted field that another tool wrote.
-    const bool is_live = !at(workload.object(), "metadata", "resourceVersion").is_null();
-    if (is_live && at(workload.earlier_sidecar(), "startupProbe", "httpGet").is_object())
-        sidecar["startupProbe"]["httpGet"] = nullptr;
     return sidecar;
 }
 
@@ -171,12 +164,6 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
     if (plan.service_is_option) pod_template["metadata"]["annotations"][kServiceAnnotation] = plan.service;
     if (plan.standby)
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
-    if (const std::string paths = workload.annotation(kDeprecatedExactlyOnceAnnotation); !paths.empty()) {
-        workload.warn(fmt::format("the pod annotation {} is deprecated; the output has {} instead",
-                                  kDeprecatedExactlyOnceAnnotation, kExactlyOnceAnnotation));
-        pod_template["metadata"]["annotations"][kExactlyOnceAnnotation] = paths;
-        pod_template["metadata"]["annotations"].erase(kDeprecatedExactlyOnceAnnotation);
-    }
     if (plan.exactly_once.any())
         pod_template["metadata"]["annotations"][kExactlyOnceAnnotation] =
             plan.exactly_once.all ? "true" : fmt::to_string(fmt::join(plan.exactly_once.paths, " "));

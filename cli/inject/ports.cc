@@ -238,11 +238,9 @@ config::HostPort on_loopback(std::uint16_t port) {
     return {"localhost", port};
 }
 
-std::optional<config::HostPort> earlier_upstream(const Workload& workload, const InjectPlan& plan) {
+std::optional<config::HostPort> earlier_upstream(const Workload& workload) {
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), "UPSTREAM");
     if (const auto address = config::parse_endpoint(text_of(at(variable, "value")))) return *address;
-    // Config files from earlier releases default to this address if the pod has no upstream annotation.
-    if (plan.custom_config && !variable.is_null()) return config::HostPort{"127.0.0.1", kFallbackPort};
     return std::nullopt;
 }
 
@@ -356,7 +354,7 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     const std::vector<PortEvidence> candidates = candidate_ports(workload, plan.containers);
     // Prefer the port that the first injection chose. Choosing again could give a different result, because
     // the choice depends on Services and port names that the first injection has changed.
-    if (const auto earlier = earlier_upstream(workload, plan)) {
+    if (const auto earlier = earlier_upstream(workload)) {
         const bool declared = contains(declared_ports(plan.containers), earlier->port, &DeclaredPort::number);
         const bool from_file = plan.custom_config && *earlier != on_loopback(earlier->port);
         const auto is_declared = [](const PortEvidence& port) { return port.container.has_value(); };

@@ -149,10 +149,7 @@ void inherit_keys(Value& route, const Value& keys, const Value& app) {
     const bool inherits_reexecute =
         !has_own_mode && !has(own, "on_unknown") && get(keys, "on_unknown").string == "reexecute";
 
-    // `window` is the deprecated name of `ttl`, and validation rejects a table that has both.
-    const bool has_own_ttl = has(own, "ttl") || has(own, "window");
     for (const Member& setting : keys.members) {
-        if (has_own_ttl && (setting.key == "ttl" || setting.key == "window")) continue;
         if (has_own_source && (setting.key == "header" || setting.key == "key")) continue;
         if (!has_own_mode || setting.key == "store" || setting.key == "previous_store" ||
             setting.key == "namespace")

@@ -5,7 +5,6 @@
 #include <vector>
 
 #include "config/rules/rules.h"
-#include "config/text/field_reader.h"
 
 namespace outrider::config {
 namespace {
@@ -87,31 +86,6 @@ void apply_limit_rules(TableReader& table, LimitSettings& settings) {
     }
 }
 
-// Reads [cluster.channel], the predecessor of [cluster.pipelining] in 0.9. The old table also needed mode =
-// "pipelined", whereas the new one turns pipelining on by being present. A plain alias would therefore turn
-// pipelining on by surprise, which is unsafe with servers that mix up pipelined responses.
-void read_deprecated_channel(TableReader& cluster, ClusterSettings& settings) {
-    std::optional<TableReader> table = cluster.table("channel");
-    if (!table) return;
-    PipeliningSettings values;
-    FieldReader fields(*table);
-    describe(fields, values);
-    const std::vector<std::string> modes{"pooled", "pipelined"};
-    const std::optional<std::size_t> mode = table->word_index("mode", modes);
-    table->finish();
-
-    if (cluster.has("pipelining")) {
-        cluster.error("pipelining", "is also set under its old name 'channel'; remove one");
-    } else if (mode && modes[*mode] == "pipelined") {
-        settings.pipelining = values;
-        cluster.warning("channel", deprecation_warning("channel", "[cluster.pipelining] without `mode`"));
-    } else {
-        cluster.warning("channel",
-                        "'channel' is deprecated, and has no effect without mode = \"pipelined\"; "
-                        "delete it. Its replacement, [cluster.pipelining], turns pipelining on");
-    }
-}
-
 void check_panic(TableReader& cluster, const ClusterSettings& settings) {
     if (settings.panic_percent > 0 && !cluster.has("health") && !cluster.has("outlier")) {
         cluster.warning("panic_percent",
@@ -135,7 +109,6 @@ void apply_rules(TableReader& table, ClusterSettings& settings) {
     if (TableReader* health = table.child("health"))
         apply_health_rules(*health, *settings.health, settings.endpoints);
     if (TableReader* limits = table.child("limits")) apply_limit_rules(*limits, settings.limits);
-    read_deprecated_channel(table, settings);
     check_panic(table, settings);
     if (settings.protocol == Protocol::kHttp2 && settings.pipelining) {
         table.error("protocol", "HTTP/2 already multiplexes requests; turn pipelining off");

@@ -255,7 +255,6 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
     v.optional_table("pipelining", s.pipelining,
                      {.doc = "Enables [pipelining](cluster.md#pipelining-pipelining), in which requests "
                              "share connections to an endpoint."});
-    v.deprecated("channel");
 }
 
 }  // namespace outrider::config

@@ -25,7 +25,6 @@ class FieldReader final : public FieldVisitor {
     void field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) override;
     void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) override;
     std::optional<std::string> peek(Key key) override { return reader_.peek(key); }
-    void deprecated(Key key) override { reader_.accept_deprecated(key); }
 
   private:
     std::optional<std::size_t> on_choice(Key key, const std::vector<std::string>& words, std::size_t current,

@@ -184,9 +184,6 @@ class FieldVisitor {
     // on it. Returns nothing if the file has no such string, or if the visitor reads no file.
     virtual std::optional<std::string> peek(Key /*key*/) { return std::nullopt; }
 
-    // Declares a key of an earlier release, which a rule in config/rules/ reads. It is never printed.
-    virtual void deprecated(Key /*key*/) {}
-
     // Declares a key that takes one of the words in `choices`.
     template <typename T, typename E, std::size_t N>
     void field(Key key, T& value, const Choice<E> (&choices)[N], const Notes& notes) {

@@ -48,26 +48,7 @@ std::vector<std::string> settings_under(const std::string& header, const KeyInde
     return settings;
 }
 
-// Returns the name that a setting had in version 0.9, or "". The table's path must be checked too, because
-// the user chooses the keys of some tables. For example, a header named "ttl" has no old name.
-std::string_view deprecated_name_of(std::string_view table_path, std::string_view key) {
-    return key == "ttl" && table_path.ends_with(".idempotency") ? "window" : "";
-}
-
-struct DeprecatedValue {
-    std::string_view key;
-    std::string_view old_word;
-    std::string_view word;
-};
-constexpr DeprecatedValue kDeprecatedValues[] = {{"on_unknown", "fence", "exactly-once"},
-                                                 {"prober", "emergent-leader", "shared"}};
-
 }  // namespace
-
-std::string deprecation_warning(std::string_view old_spelling, std::string_view replacement) {
-    return in_quotes(old_spelling) + " is deprecated; write " + std::string(replacement) +
-           " once no sidecar runs 0.9";
-}
 
 TableReader::TableReader(ReadContext& context, const Value& table, std::string path)
     : context_(context), table_(&table), path_(std::move(path)), asked_(table.members.size()) {
@@ -82,32 +63,14 @@ std::string TableReader::path_of(std::string_view key) const {
 
 const Member* TableReader::find(std::string_view key) {
     if (known_.empty() || known_.back() != key) known_.emplace_back(key);
-    const std::string_view old_name = deprecated_name_of(path_, key);
-    const Member* found = nullptr;
     for (std::size_t i = 0; i < asked_.size(); ++i) {
         const Member& member = table_->members[i];
-        const bool is_old = !old_name.empty() && member.key == old_name;
-        if (member.key != key && !is_old) continue;
-
-        // A key is looked up several times, but must be reported only once.
-        if (!asked_[i]) {
-            context_.diagnostics.locate(path_of(key), member.value.at);
-            if (is_old)
-                context_.diagnostics.warning(member.at, path_of(old_name),
-                                             deprecation_warning(old_name, in_quotes(key)));
-            if (found != nullptr)
-                error(key, "is also set under its old name " + in_quotes(old_name) + "; remove one");
-        }
+        if (member.key != key) continue;
+        if (!asked_[i]) context_.diagnostics.locate(path_of(key), member.value.at);
         asked_[i] = true;
-        found = &member;
-        if (old_name.empty()) break;
+        return &member;
     }
-    return found;
-}
-
-void TableReader::accept_deprecated(std::string_view key) {
-    find(key);
-    known_.pop_back();
+    return nullptr;
 }
 
 bool TableReader::has(std::string_view key) {
@@ -266,14 +229,6 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
 
     std::string raw;
     if (!expand(member->value, path_of(key), raw)) return std::nullopt;
-    for (const DeprecatedValue& value : kDeprecatedValues) {
-        if (key != value.key || raw != value.old_word) continue;
-        // Use double quotes for the replacement, so that it stays visible. If the old value came from an
-        // environment variable, Variables::conceal() hides all text in single quotes.
-        warning(key, deprecation_warning(raw, '"' + std::string(value.word) + '"'));
-        raw = value.word;
-    }
-
     const auto it = std::find(words.begin(), words.end(), raw);
     if (it != words.end()) return static_cast<std::size_t>(it - words.begin());
 

@@ -6,8 +6,6 @@
 //   * Reading a key marks it as recognized. finish() reports all other keys as errors.
 //   * Every read returns true if and only if the key is present and valid.
 //   * Environment variables are substituted before a string is parsed.
-//   * A deprecated name or value is read as its replacement, with one warning. The document itself is never
-//     rewritten, because config versions are signed and the control plane stores the digests of local files.
 #pragma once
 
 #include <cstdint>
@@ -45,9 +43,6 @@ struct ReadContext {
     std::size_t hints_given = 0;
 };
 
-// Returns the warning for a spelling of 0.9. `replacement` must already have its quotes or brackets.
-std::string deprecation_warning(std::string_view old_spelling, std::string_view replacement);
-
 class TableReader {
   public:
     // `table` must be of kind kTable. `context` and `table` must outlive the reader. `path` is the table's
@@ -56,9 +51,6 @@ class TableReader {
 
     // Returns whether the table has the key, with a valid value or not.
     bool has(std::string_view key);
-
-    // Keeps finish() from reporting the key, but never suggests it as the correction of a typo.
-    void accept_deprecated(std::string_view key);
 
     // Lists the keys that were asked for so far. A key may appear more than once.
     const std::vector<std::string>& known() const { return known_; }

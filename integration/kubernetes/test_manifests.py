@@ -153,14 +153,6 @@ def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tm
     assert inject_live()["spec"] == once["spec"]
 
 
-def test_inject_removes_an_http_startup_probe_that_another_tool_wrote():
-    objects = injected(shop())
-    first(objects, "Deployment")["metadata"]["resourceVersion"] = "1"
-    spec_of(objects)["initContainers"][0]["startupProbe"] = {"httpGet": {"path": "/live", "port": 19902}}
-    probe = spec_of(injected(objects))["initContainers"][0]["startupProbe"]
-    assert (probe["exec"], probe["httpGet"]) == ({"command": ["outrider", "live"]}, None)
-
-
 @pytest.mark.parametrize("side", ["--server-side=false", "--server-side"])
 @pytest.mark.needs("kube-apiserver")
 def test_the_original_manifests_restore_the_original(namespace, tmp_path, side):

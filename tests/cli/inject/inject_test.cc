@@ -17,12 +17,12 @@ std::string custom_config(const std::string& listen, const std::string& upstream
            upstream + "']\nhealth = {}\n[[route]]\nname = 'r'\nlistener = 'in'\ncluster = 'app'\n" + rest;
 }
 
-// The output of an older version, whose sidecar always read the ConfigMap named "outrider".
+// A sidecar that the user has edited, and that reads the ConfigMap named "outrider".
 const std::string kOldSidecar = R"(initContainers:
   - name: outrider
     image: mine/outrider:0.0.9
     env:
-      - { name: UPSTREAM, valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } } }
+      - { name: UPSTREAM, value: "127.0.0.1:3000" }
       - { name: MINE, value: x }   # my variable
     ports: [{ name: outrider, containerPort: 8080 }, { name: outrider-status, containerPort: 9902 }]
     startupProbe: { httpGet: { path: /live, port: 19902 } }
@@ -394,6 +394,19 @@ TEST(InjectAgain, UpdatesAnOldSidecarAndKeepsItsConfigMapAndTheUsersAdditions) {
     EXPECT_FALSE(named(out.sidecar()["volumeMounts"], "identity").is_null());
     EXPECT_NE(out.text.find("value: x }   # my variable"), std::string::npos);
     EXPECT_EQ(out.variable("UPSTREAM")["value"], "127.0.0.1:3000");
+}
+
+TEST(Inject, RefusesAnUnknownAnnotation) {
+    for (const std::string name : {"outrider/fence", "outrider/exactly_once", "outrider/"}) {
+        EXPECT_PART(refusal(annotated(shop(), name + ": /pay"), {.keys_secret = "db"}),
+                    "unknown annotation " + name);
+        Json workload = Output(deployment()).objects.at(0);
+        workload["metadata"]["annotations"][name] = "/pay";
+        EXPECT_PART(refusal(workload.dump(), {.no_keys = true}), "unknown annotation " + name);
+    }
+    EXPECT_PART(refusal(annotated(shop(), "outrider/upstraem: 'localhost:1'"), {.no_keys = true}),
+                "did you mean 'upstream'?");
+    EXPECT_EQ(refusal(annotated(shop(), "example.com/outrider: x"), {.keys_secret = "db"}), "no refusal");
 }
 
 TEST(InjectAgain, WrapsANewCommandAndKeepsTheHealthCheck) {

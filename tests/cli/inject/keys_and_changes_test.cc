@@ -348,18 +348,9 @@ TEST(InjectChanges, FalseOptsOutWithoutAWarning) {
     EXPECT_EQ(secret_of(Output(shop(), changing(app))), "") << "an unused URL keeps a pod unready";
 }
 
-TEST(InjectChanges, AnOptOutReachesTheSidecarAndNeedsAnImageThatKnowsIt) {
+TEST(InjectChanges, AnOptOutReachesTheSidecar) {
     const Output out(shop(), changing(new_route("pay") + "[[route]]\nname = 'app'\nidempotency = false"));
     EXPECT_TRUE(out.settings.routes.at(1).idempotency_off);
-
-    // This is the output of a release that dropped the line from the sidecar's file.
-    const std::string file = out.file().substr(out.file().find('\n') + 1);
-    const std::string dropped = replaced(file, "idempotency = false\n", "");
-    Json earlier = out.objects.at(0);
-    earlier["spec"]["template"]["metadata"]["annotations"]["outrider/config"] =
-        replaced(replaced(out.file(), file, dropped), short_digest(file), short_digest(dropped));
-    EXPECT_PART(refusal_without_options(earlier.dump()), "pass --image");
-    EXPECT_TRUE(Output(earlier.dump(), {.image = "outrider:2"}).settings.routes.at(1).idempotency_off);
 }
 
 TEST(InjectChanges, RoutesKeepTheirOrderAndScrapesStayInThePod) {

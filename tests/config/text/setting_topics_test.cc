@@ -32,8 +32,8 @@ TEST(SettingTopics, EveryExampleHasRealSettingsWithValidValues) {
         EXPECT_EQ(topic.example.empty(), topic.header.empty()) << topic.words;
         if (topic.example.empty()) continue;
         for (const std::string& line : lines_of(parse_text(file_of(topic), environment))) {
-            for (const char* mistake : {"unknown key", "not valid TOML", "expected ", "' is not ",
-                                        "out of range", "is not set", "deprecated"})
+            for (const char* mistake :
+                 {"unknown key", "not valid TOML", "expected ", "' is not ", "out of range", "is not set"})
                 EXPECT_THAT(line, testing::Not(HasSubstr(mistake))) << topic.example;
         }
     }
