@@ -1,4 +1,4 @@
-"""Follows docs/guides/control-plane*.md as they are written, with their own addresses, ports and paths.
+"""Follows the control plane's pages in docs/ as they are written, with their own addresses, ports and paths.
 
 Each machine has its own network, /var/lib and /run. kubernetes/test_control_plane_repairs.py has the
 other sections.

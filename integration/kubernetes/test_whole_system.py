@@ -1,4 +1,4 @@
-"""Follows docs/control-plane.md and the Kubernetes section of control-plane-tls.md, under
+"""Follows docs/control-plane.md and the Kubernetes section of control-plane-operations.md, under
 load.
 
 Each scenario has a cluster of its own, so the commands can use the guide's namespaces unchanged.
@@ -21,7 +21,7 @@ from harness.sidecar import ConfigText, wait_until
 
 IMAGE = "registry.example/outrider:1.0.0-rc.1"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
-PAGE = "control-plane-kubernetes"
+PAGE = "control-plane"
 GUARDED_BY_THE_CONTROL_PLANE = """
 [leadership."default.shop"]
 backend = "control"
