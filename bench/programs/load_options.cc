@@ -3,6 +3,8 @@
 #include <charconv>
 #include <cstdio>
 #include <cstdlib>
+#include <fstream>
+#include <iterator>
 #include <string_view>
 
 #include <getopt.h>
@@ -23,6 +25,8 @@ what to ask for
   --slow-every N
   --extra-fields N       N more headers of 33 bytes in each request
   --body BYTES           POST with a body of this size
+  --body-file FILE       POST with this file's content, as JSON if the name ends in .json. With --key, the
+                         key replaces 00000000-0000-4000-8000-000000000000 there, and no header is sent
   --chunked              ... sent as chunks of 16 KiB
   --numbers N            each ######## in the path is the request's number modulo N, as 8 hex digits
   --key unique|pool:N    an Idempotency-Key: a new one in each request, or N of them in turn (the same
@@ -82,6 +86,19 @@ void set_keys(LoadOptions& options, std::string_view text) {
         usage_error("--key is unique or pool:N");
 }
 
+void set_body_size(LoadOptions& options, std::string_view text) {
+    std::size_t size = 0;
+    set(size, text);
+    options.body.assign(size, 'x');
+}
+
+void read_body(LoadOptions& options, std::string_view path) {
+    std::ifstream file{std::string(path), std::ios::binary};
+    if (!file) usage_error("cannot read " + std::string(path));
+    options.body.assign(std::istreambuf_iterator<char>(file), {});
+    if (path.ends_with(".json")) options.content_type = "application/json";
+}
+
 struct Option {
     const char* name;
     int has_argument;
@@ -97,7 +114,8 @@ const Option kOptions[] = {
     {"slow-path", required_argument, [](O& o, Text value) { o.slow_path = value; }},
     {"slow-every", required_argument, [](O& o, Text value) { set(o.slow_every, value); }},
     {"extra-fields", required_argument, [](O& o, Text value) { set(o.extra_fields, value); }},
-    {"body", required_argument, [](O& o, Text value) { set(o.body, value); }},
+    {"body", required_argument, [](O& o, Text value) { set_body_size(o, value); }},
+    {"body-file", required_argument, [](O& o, Text value) { read_body(o, value); }},
     {"chunked", no_argument, [](O& o, Text) { o.chunked = true; }},
     {"numbers", required_argument, [](O& o, Text value) { set(o.numbers, value); }},
     {"key", required_argument, [](O& o, Text value) { set_keys(o, value); }},

@@ -38,8 +38,9 @@ struct LoadOptions {
     std::string slow_path;
     unsigned slow_every = 0;    // every Nth request is slow
     unsigned extra_fields = 0;  // added to each request
-    std::uint64_t body = 0;     // size of a POST body
-    bool chunked = false;       // frame that body as chunks
+    std::string body;           // empty for a GET
+    std::string content_type = "text/plain";
+    bool chunked = false;  // frame that body as chunks
     // Each "########" in `path` becomes the request's number modulo this value; 0 = off.
     std::uint64_t numbers = 0;
     Keys keys = Keys::kNone;

@@ -326,26 +326,25 @@ class LoadRun {
 
 std::string make_request(const LoadOptions& options, const std::string& path) {
     constexpr std::uint64_t kChunk = std::uint64_t{16} * 1024;
-    std::string request = (options.body > 0 ? "POST " : "GET ") + path +
+    std::string request = (options.body.empty() ? "GET " : "POST ") + path +
                           " HTTP/1.1\r\nHost: 127.0.0.1:" + std::to_string(options.port) +
                           "\r\nUser-Agent: bench/1\r\nAccept: */*\r\n";
     for (unsigned i = 0; i < options.extra_fields; ++i) {
         const std::string number = std::to_string(i + 100).substr(1);
         request += "X-Trace-" + number + ": 0123456789abcdef0123\r\n";
     }
-    if (options.keys != Keys::kNone) request += "Idempotency-Key: \"" + std::string(kKeyPlace) + "\"\r\n";
-    if (options.body == 0) return request + "\r\n";
-    request += "Content-Type: text/plain\r\n";
-    if (!options.chunked) {
-        return request + "Content-Length: " + std::to_string(options.body) + "\r\n\r\n" +
-               std::string(options.body, 'x');
-    }
+    if (options.keys != Keys::kNone && options.body.find(kKeyPlace) == std::string::npos)
+        request += "Idempotency-Key: \"" + std::string(kKeyPlace) + "\"\r\n";
+    if (options.body.empty()) return request + "\r\n";
+    request += "Content-Type: " + options.content_type + "\r\n";
+    if (!options.chunked)
+        return request + "Content-Length: " + std::to_string(options.body.size()) + "\r\n\r\n" + options.body;
     request += "Transfer-Encoding: chunked\r\n\r\n";
-    for (std::uint64_t left = options.body; left > 0; left -= std::min(left, kChunk)) {
-        const std::uint64_t size = std::min(left, kChunk);
+    for (std::size_t at = 0; at < options.body.size(); at += kChunk) {
+        const std::string chunk = options.body.substr(at, kChunk);
         char line[32];
-        std::snprintf(line, sizeof line, "%llx\r\n", static_cast<unsigned long long>(size));
-        request += line + std::string(size, 'x') + "\r\n";
+        std::snprintf(line, sizeof line, "%zx\r\n", chunk.size());
+        request += line + chunk + "\r\n";
     }
     return request + "0\r\n\r\n";
 }
