@@ -1,5 +1,5 @@
 # `mkdocs serve` shows docs/ as a site, and `mkdocs build --strict` writes it. The site loads nothing from other hosts.
-# The navigation follows the index of each directory: see the hook.
+# The navigation follows docs/index.md: see the hook.
 site_name: Outrider
 site_dir: build/site
 use_directory_urls: false     # so that the pages also open from the disk

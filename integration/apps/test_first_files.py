@@ -1,4 +1,4 @@
-"""Runs the files that a new user copies first: the README's, and those for weights and rate limits."""
+"""Runs the files that a new user copies first, and those for weights and rate limits."""
 import collections
 import os
 import re
@@ -17,7 +17,8 @@ from harness.sidecar import Sidecar, app, apps, request_bytes, run, wait_until
 from harness.wire import RawClient
 
 README = (DOCS.parent / "README.md").read_text()
-README_FILE = re.search(r"```toml\n(.*?)```", README, re.S)[1]
+TUTORIAL = (DOCS / "tutorial.md").read_text()
+FIRST_FILE = re.search(r"```toml\n(.*?)```", TUTORIAL, re.S)[1]
 
 
 class Ledger(Process):
@@ -42,7 +43,7 @@ class FirstCommand(Process):
     def __init__(self, application_port, home):
         super().__init__()
         self.port = free_port()
-        options = re.search(r"(?m)^outrider run (--to .*)", README)[1]
+        options = re.search(r"(?m)^outrider run (--to .*) &", README)[1]
         self.options = options.replace("3000", str(application_port)).replace("${HOME}", str(home))
 
     def command(self):
@@ -57,7 +58,7 @@ def running(text, **options):
     return Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"), **options)
 
 
-def with_readme_file(application_port, home, text=README_FILE):
+def with_first_file(application_port, home, text=FIRST_FILE):
     return running(text.replace(":3000", f":{application_port}"), environment={"HOME": str(home)})
 
 
@@ -66,10 +67,10 @@ def transfer(sidecar, key, **options):
 
 
 @pytest.mark.skipif(bool(MISSING), reason=MISSING)
-def test_the_readme_stops_duplicates_at_two_replicas():
+def test_the_first_file_stops_duplicates_at_two_replicas():
     with app() as shop, Postgres() as database:
-        lines = README_FILE.replace(":3000", f":{shop.port}").splitlines()
-        url = re.search(r"last two lines of the example with `(.*?)`", README)[1]
+        lines = FIRST_FILE.replace(":3000", f":{shop.port}").splitlines()
+        url = re.search(r"last two lines of the example with `(.*?)`", TUTORIAL)[1]
         text = "\n".join([*lines[:-2], url, ""])
         environment = {"DATABASE_URL": database.url()}
         with running(text, environment=environment) as one, running(text, environment=environment) as two:
@@ -92,7 +93,7 @@ def test_readme_command_and_config_share_keys_across_directories(tmp_path):
     with Ledger(port):
         with FirstCommand(port, tmp_path) as sidecar:
             assert example_through(sidecar) == expected
-        with with_readme_file(port, tmp_path) as sidecar:
+        with with_first_file(port, tmp_path) as sidecar:
             assert example_through(sidecar)[2:] == expected[2:]
 
 
@@ -114,12 +115,12 @@ def test_the_command_warns_only_when_it_creates_a_store_at_a_relative_path(tmp_p
     assert "relative path" not in log_of_start(tmp_path / "other")
 
 
-def test_top_shows_duplicates_and_rejected_retries_with_the_readme_config(tmp_path):
+def test_top_shows_duplicates_and_rejected_retries_with_the_first_file(tmp_path):
     def top():
         return " ".join(run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout.split())
 
-    opted_out = README_FILE.replace("\n[store.keys]", "idempotency = false\n\n[store.keys]")
-    with app() as shop, with_readme_file(shop.port, tmp_path, opted_out) as sidecar:
+    opted_out = FIRST_FILE.replace("\n[store.keys]", "idempotency = false\n\n[store.keys]")
+    with app() as shop, with_first_file(shop.port, tmp_path, opted_out) as sidecar:
         assert "DUPLICATES" not in top()
         for token in "old", "new":
             post(sidecar, "order-1", target="/api/pay")
@@ -133,11 +134,6 @@ def test_top_shows_duplicates_and_rejected_retries_with_the_readme_config(tmp_pa
             post(sidecar, "order-2", "/transfers", amount, fields=[("Authorization", "Bearer old")])
         wait_until(lambda: "Route payments rejected 2 of its requests with 422" in top())
         assert top().count("in a 200, a 302 or a 500") == 2
-
-
-def test_site_home_page_matches_the_readme_intro():
-    introduction = README.split("\n## ")[0]
-    assert (DOCS / "index.md").read_text().startswith(introduction.replace("](docs/", "]("))
 
 
 def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):

@@ -13,7 +13,8 @@ pytestmark = pytest.mark.unsanitized
 
 @pytest.mark.needs("namespaces")
 def test_each_block_prints_what_the_tutorial_shows():
-    page = (DOCS / "tutorial.md").read_text()
+    sections = re.split(r"^(?=##? )", (DOCS / "tutorial.md").read_text(), flags=re.M)
+    page = "".join(section for section in sections if re.match(r"## \d\. ", section))
     steps = re.findall(r"^```sh\n(.*?)^```\n\n```text\n(.*?)^```$", page, re.M | re.S)
     assert 0 < 2 * len(steps) == len(re.findall(r"^```\w", page, re.M)), "each block needs its output"
     namespace = namespace_or_skip()

@@ -6,12 +6,11 @@ import re
 
 from mkdocs.structure.files import File
 
-SECTIONS = {"tutorial": "Tutorial", "guides": "Guides", "explanations": "Explanations",
-            "reference": "Reference"}
 # These files outside docs/ become pages too, so that the site's search finds them.
 PROJECT_PAGES = {"README.md": "project/overview.md", "SECURITY.md": "project/security.md",
                  "bench/README.md": "project/benchmarks.md", "ARCHITECTURE.md": "project/architecture.md",
-                 "CONTRIBUTING.md": "project/contributing.md", "CHANGELOG.md": "project/changelog.md"}
+                 "CONTRIBUTING.md": "project/contributing.md", "CHANGELOG.md": "project/changelog.md",
+                 "PATTERNS.md": "project/patterns.md"}
 RELATIVE_LINK = re.compile(r"\[([^\[\]]*)\]\((?![a-z]+:)([^)#\s]+)([^)\s]*)\)")
 COPY_PAGE = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width,initial-scale=1">
@@ -37,22 +36,19 @@ def copy_path(path):
     return f"source/{path.lstrip('.')}.html"
 
 
-def navigation(directory, index):
-    """Makes a group of the pages under each heading of a directory's index."""
+def navigation(index):
+    """Makes a group of the pages under each heading of the table of contents."""
     def pages(text):
-        return [f"{directory}/{page}" for page in dict.fromkeys(re.findall(r"\]\(([\w-]+\.md)\)", text))]
+        return list(dict.fromkeys(re.findall(r"\]\((\w[\w/-]*\.md)\)", text)))
 
-    introduction, *sections = index.split("\n## ")
-    groups = [{section.splitlines()[0]: pages(section)} for section in sections if pages(section)]
-    return [f"{directory}/README.md", *pages(introduction), *groups]
+    return [{section.splitlines()[0]: pages(section)}
+            for section in index.split("\n## ")[1:] if pages(section)]
 
 
 def on_config(config):
-    """Lists each directory's pages in the order of its index, and makes anchors as GitHub does."""
-    config["nav"] = [{"Home": "index.md"}]
-    for directory, title in SECTIONS.items():
-        index = pathlib.Path(config["docs_dir"], directory, "README.md").read_text(encoding="utf-8")
-        config["nav"].append({title: navigation(directory, index)})
+    """Lists the pages in the order of the table of contents, and makes anchors as GitHub does."""
+    index = pathlib.Path(config["docs_dir"], "index.md").read_text(encoding="utf-8")
+    config["nav"] = [{"Home": "index.md"}, *navigation(index)]
     config["nav"].append({"Project": list(PROJECT_PAGES.values())})
     config["mdx_configs"]["toc"] = {"slugify": github_anchor, "permalink": True}
     linked_files.clear()

@@ -1,5 +1,5 @@
-// Checks that the configuration reference (configuration.md and config-*.md in docs/reference) shows real
-// output and documents every setting. tests/docs/docs.py validates the examples on the config-*.md pages.
+// Checks that the configuration reference (docs/settings/) shows real
+// output and documents every setting. tests/docs/docs.py validates the examples on those pages.
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
@@ -18,7 +18,7 @@ namespace {
 using testing::HasSubstr;
 
 std::filesystem::path directory() {
-    return std::filesystem::path(OUTRIDER_DOCS) / "reference";
+    return std::filesystem::path(OUTRIDER_DOCS) / "settings";
 }
 
 std::string read_page(const std::string& name) {
@@ -33,7 +33,7 @@ std::map<std::string, std::string> pages() {
     std::map<std::string, std::string> found;
     for (const auto& entry : std::filesystem::directory_iterator(directory())) {
         const std::string name = entry.path().filename().string();
-        if (name.starts_with("config") && name.ends_with(".md")) found[name] = read_page(name);
+        if (name.ends_with(".md")) found[name] = read_page(name);
     }
     return found;
 }
@@ -68,9 +68,9 @@ std::string printed(const std::string& file) {
 }
 
 TEST(ConfigDocs, TheSmallestFileIsValidAndTheSampleOutputReal) {
-    const std::vector<std::string> files = blocks(read_page("configuration.md"), "toml");
-    const std::vector<std::string> errors = blocks(read_page("configuration.md"), "text");
-    const std::vector<std::string> warnings = blocks(read_page("config-route.md"), "text");
+    const std::vector<std::string> files = blocks(read_page("README.md"), "toml");
+    const std::vector<std::string> errors = blocks(read_page("README.md"), "text");
+    const std::vector<std::string> warnings = blocks(read_page("route.md"), "text");
     ASSERT_EQ(files.size(), 2u);
     ASSERT_EQ(errors.size(), 1u);
     ASSERT_EQ(warnings.size(), 1u);
@@ -123,15 +123,15 @@ TEST(ConfigDocs, TheKeyTablesAreThoseOfTheDeclarations) {
     }
     for (const auto& [path, table] : reference_tables()) {
         EXPECT_NE(current.find(table), std::string::npos)
-            << "a config-*.md page needs <!-- keys: " << path << " --> and <!-- end of keys -->";
+            << "a page of docs/settings/ needs <!-- keys: " << path << " --> and <!-- end of keys -->";
         EXPECT_THAT(table, testing::Not(HasSubstr("|  |\n"))) << "a key of " << path << " has no doc";
     }
 }
 
 TEST(ConfigDocs, OverviewLinksToEveryPage) {
-    const std::string overview = read_page("configuration.md");
+    const std::string overview = read_page("README.md");
     for (const auto& [name, text] : pages()) {
-        if (name == "configuration.md") continue;
+        if (name == "README.md") continue;
         EXPECT_THAT(overview, HasSubstr("](" + name + ") |"));
         EXPECT_THAT(blocks(text, "toml"), testing::Not(testing::IsEmpty())) << name << " has no example";
     }

@@ -26,7 +26,7 @@ ADMIN_REFERENCE = "docs/admin.md"
 # This page shows an invalid file on purpose; tests/config/docs_test.cc checks its examples.
 NOT_WHOLE = {"docs/settings/README.md"}
 # Examples on these pages may omit the listener, the route and the cluster of the smallest config file.
-EXCERPTS = "docs/reference/config-"
+EXCERPTS = "docs/settings/"
 OMITTED = {"[[listener]]": 'name = "inbound"\nlisten = "0.0.0.0:8080"',
            "[[route]]": 'listener = "inbound"\ncluster = "app"',
            "[[cluster]]": 'name = "app"\nendpoints = ["127.0.0.1:3000"]'}

@@ -23,14 +23,14 @@ esac
 """
 
 TREE = {
-    "README.md": "# A\n[b](docs/explanations/http.md#what-is-it)\n"
+    "README.md": "# A\n[b](docs/http.md#what-is-it)\n"
     "`scripts/demo` `base/` `x.cc` `outrider ready --timeout 1s` `POST /drain`\n"
     "```toml\na = 1\n```\n```\noutrider run -c f.toml\noutrider ctl --endpoints x kv a --limit 1\n"
     "outrider ctl: no\nscripts/demo\n```\n", "ARCHITECTURE.md": "# B\n`Thing::go` in `base/x.cc`\n",
-    "docs/explanations/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
-    "docs/reference/admin.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
-    "docs/reference/config-route.md": "# R\n",
-    "docs/guides/tls.md": "# T\n", "docs/guides/troubleshooting.md": "# T\n",
+    "docs/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
+    "docs/admin.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
+    "docs/settings/route.md": "# R\n",
+    "docs/tls.md": "# T\n", "docs/troubleshooting.md": "# T\n",
     "deploy/pod.yaml": "data:\n  s.toml: |\n"
     "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
@@ -70,7 +70,7 @@ class Docs(unittest.TestCase):
             ("name", dict(ARCHITECTURE_md=("Thing::go", "Thing::stay"))),
             ("toml", dict(README_md=("a = 1", "wrong = 1"))),
             ("toml", dict(deploy_pod_yaml=("d = 1", "wrong = 1"))),
-            ("toml", {"docs_reference_config-route_md": ("# R\n", "# R\n```toml\nwrong = 1\n```\n")}),
+            ("toml", {"docs_settings_route_md": ("# R\n", "# R\n```toml\nwrong = 1\n```\n")}),
             ("admin", dict(README_md=("POST /drain", "GET /drain"))),
             ("subcommand", dict(README_md=("outrider ready", "outrider steady"))),
             ("subcommand", dict(README_md=("--timeout", "--time"))),
@@ -80,7 +80,7 @@ class Docs(unittest.TestCase):
             ("subcommand", dict(README_md=("--limit", "--limits"))),
             ("subcommand", dict(deploy_pod_yaml=('"ready"', '"steady"'))),
             ("subcommand", dict(deploy_o_service=("outrider run", "outrider walk"))),
-            ("error", dict(docs_explanations_http_md=("connection_refused", "connection_lost"))),
+            ("error", dict(docs_http_md=("connection_refused", "connection_lost"))),
         ]
         for rule, lie in lies:
             with self.subTest(rule=rule, lie=lie):
@@ -88,7 +88,7 @@ class Docs(unittest.TestCase):
 
     def test_too_few_config_examples_fail_the_check(self):
         self.assertEqual(self.found(README_md=("```toml", "```"),
-                                    docs_explanations_http_md=("```toml", "```")), ["toml"])
+                                    docs_http_md=("```toml", "```")), ["toml"])
 
 
 if __name__ == "__main__":

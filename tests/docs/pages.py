@@ -6,7 +6,7 @@
 Rules:
   link       a relative link leads to a file, and its #anchor to a heading
   reference  a page that a message, a comment or a manifest names exists, with its anchor or quoted heading
-  index      the README.md of each directory in docs/ links to every page of that directory
+  index      docs/index.md links to every page of docs/
   guarantee    each guarantee names a test, and that test is in the linked file
 """
 
@@ -18,6 +18,7 @@ from typing import Iterator, List
 from docs import LINK, Violation, anchors, at, read, slug, split, tree
 
 GUARANTEES = "docs/guarantees.md"
+INDEX = "docs/index.md"
 REFERENCE = re.compile(r'(?<![\w./-])(docs/[\w/-]+\.md)(?:#([\w-]+)|,\s+\\?"([^"\\]+)\\?")?')
 # A string literal or a comment may continue on the next line.
 CONTINUATION = re.compile(r'"\n\s*"|\n\s*(?://|#)')
@@ -54,19 +55,17 @@ def check_references(root: str, path: str) -> Iterator[Violation]:
 
 
 def check_indexes(root: str, pages: List[str]) -> Iterator[Violation]:
+    index = read(root, INDEX)
     for page in pages:
-        directory, name = os.path.split(page)
-        index = f"{directory}/README.md"
-        listed = index in pages and f"]({name})" in read(root, index)
-        if not listed and page not in (index, "docs/index.md"):
-            yield Violation(page, 1, "index", f"add a link to this page to {index}")
+        if page != INDEX and f"]({page.removeprefix('docs/')})" not in index:
+            yield Violation(page, 1, "index", f"add a link to this page to {INDEX}")
 
 
 def check_guarantees(root: str) -> Iterator[Violation]:
     text = read(root, GUARANTEES)
     for entry in re.finditer(r"^- .*(?:\n  .*)*", text, re.M):
         line = at(text, entry.start())
-        tests = re.findall(r"\[`(\w+)`\]\(\.\./\.\./([^)]+)\)", entry.group())
+        tests = re.findall(r"\[`(\w+)`\]\(\.\./([^)]+)\)", entry.group())
         if not tests:
             yield Violation(GUARANTEES, line, "guarantee", "this guarantee names no test")
         for name, file in tests:

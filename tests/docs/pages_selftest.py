@@ -7,13 +7,12 @@ import unittest
 
 import pages
 
-PAGE = "docs/explanations/a.md"
+PAGE = "docs/a.md"
 TREE = {
     "README.md": f"# A\n[b]({PAGE}#what-is-it)\n",
-    "docs/index.md": "# B\n",
-    "docs/explanations/README.md": "[a](a.md) [p](guarantees.md)\n",
+    "docs/index.md": "[a](a.md) [p](guarantees.md)\n",
     PAGE: "# What is it?\n",
-    pages.GUARANTEES: "- **A guarantee.**\n  Test: [`test_x`](../../x.py)\n",
+    pages.GUARANTEES: "- **A guarantee.**\n  Test: [`test_x`](../x.py)\n",
     "x.py": f"# See {PAGE}#what-is-it.\ndef test_x():\n",
     "x.cc": f'// See {PAGE}, "What\n// is it?".\nlog("({PAGE}, "\n    "\\"What is it?\\")");\n',
 }
@@ -24,9 +23,9 @@ MISTAKES = [
     ("reference", "x.py", "what-is-it", "what-was-it"),
     ("reference", "x.cc", "// is it", "// was it"),
     ("reference", "x.cc", "What is it", "What was it"),
-    ("index", "docs/explanations/README.md", "[a](a.md)", ""),
+    ("index", "docs/index.md", "[a](a.md)", ""),
     ("guarantee", "x.py", "test_x", "test_xy"),
-    ("guarantee", pages.GUARANTEES, "[`test_x`](../../x.py)", "none"),
+    ("guarantee", pages.GUARANTEES, "[`test_x`](../x.py)", "none"),
 ]
 
 

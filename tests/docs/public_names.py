@@ -84,9 +84,9 @@ def code(cell):
 
 def documented(root):
     for kind, page, heading in (("annotation", "inject.md", "Pod annotations"),
-                                ("log-field", "access-log.md", "Log fields"),
-                                ("log-flag", "access-log.md", "Response flags")):
-        for cells in rows(root, f"reference/{page}", heading):
+                                ("log-field", "logs-and-traces.md", "Log fields"),
+                                ("log-flag", "logs-and-traces.md", "Response flags")):
+        for cells in rows(root, page, heading):
             yield from (f"{kind} {name}" for name in code(cells[0]))
     for name, default, *_ in rows(root, "control-plane-api.md", "Settings"):
         value = f" = {code(default)[0]}" if default.startswith("`") else ""

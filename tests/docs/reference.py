@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps the pages of docs/reference equal to the program.
+"""Keeps the reference pages of docs/ equal to the program.
 
     reference.py ROOT OUTRIDER             exit 1: a page is stale
     reference.py ROOT OUTRIDER --update    rewrites the generated pages below their mark
@@ -108,7 +108,7 @@ def in_sources(root, pattern, *globs):
 
 def in_tables(root, page):
     """Returns the names in the first column of a page's tables."""
-    cells = re.findall(r"^\| (`[^|]*)\|", (root / "docs/reference" / page).read_text(), re.M)
+    cells = re.findall(r"^\| (`[^|]*)\|", (root / "docs" / page).read_text(), re.M)
     return set(re.findall(r"`(?:outrider_)?([\w ]+)`", " ".join(cells)))
 
 
@@ -154,9 +154,9 @@ def mismatches(root):
     documented = in_tables(root, "alerts.md") ^ fleet_alerts(root)
     # Some metrics are registered through a variable, so any string literal may be the name of one.
     return {"alerts.md": (declared ^ documented) | (declared ^ raised),
-            "control-plane.md": node ^ in_tables(root, "control-plane.md"),
-            "ctl.md": variables ^ in_sources(root, r'"(OUTRIDER_\w+)"', "cli/ctl/**/*.cc"),
-            "access-log.md": (fields | flags) ^ in_tables(root, "access-log.md"),
+            "control-plane-api.md": (node ^ in_tables(root, "control-plane-api.md")
+                                     | variables ^ in_sources(root, r'"(OUTRIDER_\w+)"', "cli/ctl/**/*.cc")),
+            "logs-and-traces.md": (fields | flags) ^ in_tables(root, "logs-and-traces.md"),
             "metrics.md": (in_sources(root, r'(?:counters?|gauge|histogram)\(\s*"(\w+)"', *code) - metrics
                            | metrics - in_sources(root, r'"(\w+)"', *code))}
 
@@ -167,13 +167,13 @@ def main():
     root, problems = pathlib.Path(sys.argv[1]), []
     for name, generated in (("commands", commands(sys.argv[2])), ("errors", reasons(root)),
                             ("admin", admin_paths(sys.argv[2])), ("alerts", alerts(root))):
-        path = root / f"docs/reference/{name}.md"
+        path = root / f"docs/{name}.md"
         current = path.read_text().partition(MARK)[0] + MARK + generated
         if sys.argv[3:]:
             path.write_text(current)
         if path.read_text() != current:
             problems.append(f"{path} is stale; run {' '.join(sys.argv)} --update")
-    problems += [f"docs/reference/{page} and the sources disagree about: {', '.join(sorted(names))}"
+    problems += [f"docs/{page} and the sources disagree about: {', '.join(sorted(names))}"
                  for page, names in mismatches(root).items() if names]
     sys.exit("\n".join(problems) or 0)
 

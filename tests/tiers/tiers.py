@@ -10,7 +10,7 @@ import re
 import sys
 
 MACHINE_CLOCK = re.compile(r"time\.(sleep|monotonic|time$)")
-GUARANTEED_TEST = re.compile(r"\[`(\w+)`\]\(\.\./\.\./(\S+?\.py)\)( \(nightly\))?")
+GUARANTEED_TEST = re.compile(r"\[`(\w+)`\]\(\.\./(\S+?\.py)\)( \(nightly\))?")
 
 
 def has_mark(module, node, name):
