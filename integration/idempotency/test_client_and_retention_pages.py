@@ -9,11 +9,10 @@ import pytest
 import yaml
 
 from harness.idempotency.keyed import URN, assert_replay, post, problem_of
-from harness.guide_text import GUIDES
+from harness.guide_text import GUIDES as DOCS
 from harness.sidecar import Sidecar, app, run
 from harness.traffic.batches import says
 
-DOCS = GUIDES.parent
 CLIENT_PAGE = (DOCS / "clients.md").read_text()
 RETENTION_PAGE = (DOCS / "retention.md").read_text()
 
@@ -80,7 +79,8 @@ def test_the_erasure_advice_finds_every_key_of_one_customer(tmp_path):
 
 def test_the_client_page_lists_every_idempotency_problem_type():
     types = set(re.findall(URN + r"([\w-]+)", (DOCS / "errors.md").read_text()))
-    assert types and not [name for name in types if f"| `{name}` |" not in CLIENT_PAGE]
+    explained = " ".join(re.findall(r"(?m)^- \*\*(\d{3} .*?):\*\*", CLIENT_PAGE))
+    assert types and set(re.findall(r"`([\w-]+)`", explained)) == types
 
 
 def test_the_three_lines_for_inject_apply_to_exactly_once_paths_too(tmp_path):
