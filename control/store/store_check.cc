@@ -1,9 +1,12 @@
 // Implements the checks that refuse a command before it is proposed.
 #include <algorithm>
 #include <set>
-#include <string>
+#include <string_view>
 
+#include "control/store/key_range_set.h"
+#include "control/store/scan_estimate.h"
 #include "control/store/store.h"
+#include "control/store/transaction.h"
 
 namespace outrider::store {
 namespace {
@@ -53,18 +56,20 @@ Status check_request(const TxnRequest& txn, const Limits& limits, std::size_t op
 
 // The keys that a branch puts, and the ranges that it deletes.
 struct Writes {
-    std::set<std::string> puts;
-    std::vector<KeyRange> deletes;
+    std::set<std::string_view> puts;
+    KeyRangeSet deletes;
 
-    bool deletes_key(const std::string& key) const {
-        return std::any_of(deletes.begin(), deletes.end(), [&](const KeyRange& range) {
-            // A range end of "\0" normally means that there is no upper bound, but this check compares it
-            // like any other key. etcd has the same quirk, and a client may rely on it.
-            return range.single() ? key == range.key : key >= range.key && key < range.end;
-        });
+    void add_delete(const KeyRange& range) {
+        // A range end of "\0" normally means that there is no upper bound, but this check compares it
+        // like any other key. etcd has the same quirk, and a client may rely on it.
+        if (range.single()) {
+            deletes.add_key(range.key);
+        } else {
+            deletes.add_interval(range.key, range.end);
+        }
     }
     // Returns false if the branch already puts or deletes the key.
-    bool add_put(const std::string& key) { return !deletes_key(key) && puts.insert(key).second; }
+    bool add_put(std::string_view key) { return !deletes.contains(key) && puts.insert(key).second; }
 };
 
 bool collect_writes(const std::vector<Op>& ops, Writes& out);
@@ -75,15 +80,15 @@ bool collect_nested_writes(const TxnRequest& txn, Writes& out) {
     Writes success;
     Writes failure;
     if (!collect_writes(txn.success, success) || !collect_writes(txn.failure, failure)) return false;
-    for (const std::string& key : success.puts) {
+    for (const std::string_view key : success.puts) {
         if (!out.add_put(key)) return false;
     }
-    for (const std::string& key : failure.puts) {
-        if (out.deletes_key(key)) return false;
+    for (const std::string_view key : failure.puts) {
+        if (out.deletes.contains(key)) return false;
         if (!out.puts.insert(key).second && !success.puts.contains(key)) return false;
     }
-    out.deletes.insert(out.deletes.end(), success.deletes.begin(), success.deletes.end());
-    out.deletes.insert(out.deletes.end(), failure.deletes.begin(), failure.deletes.end());
+    out.deletes.add_all(success.deletes);
+    out.deletes.add_all(failure.deletes);
     return true;
 }
 
@@ -92,7 +97,7 @@ bool collect_nested_writes(const TxnRequest& txn, Writes& out) {
 // transactions, then this level's puts.
 bool collect_writes(const std::vector<Op>& ops, Writes& out) {
     for (const Op& op : ops) {
-        if (const auto* erase = std::get_if<DeleteRequest>(&op.request)) out.deletes.push_back(erase->range);
+        if (const auto* erase = std::get_if<DeleteRequest>(&op.request)) out.add_delete(erase->range);
     }
     for (const Op& op : ops) {
         const auto* inner = std::get_if<TxnRequest>(&op.request);
@@ -168,8 +173,10 @@ Status Store::check(const Command& command, const Limits& limits) {
 
 Status Store::admit(const Command& command, const Limits& limits) const {
     if (const Status status = check(command, limits); status != Status::kOk) return status;
-    if (bytes_ < limits.store_bytes_max) return Status::kOk;
     const auto* txn = std::get_if<TxnRequest>(&command.request);
+    if (txn != nullptr && scans_more_than(kTxnResponseBytesMax / kTxnScanCharge, *txn, index_, limits))
+        return Status::kResponseTooLarge;
+    if (bytes_ < limits.store_bytes_max) return Status::kOk;
     const bool grows = std::holds_alternative<PutRequest>(command.request) ||
                        std::holds_alternative<LeaseGrantRequest>(command.request) ||
                        std::holds_alternative<SessionOpenRequest>(command.request) ||

@@ -1,6 +1,7 @@
 #include "control/store/transaction.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace outrider::store {
 namespace {
@@ -42,9 +43,15 @@ bool compare_with(const Compare& compare, const Record::Fields& kv) {
 
 }  // namespace
 
-bool PlannedWrites::touches(std::string_view key) const {
-    return puts_.contains(key) || std::any_of(erased_.begin(), erased_.end(),
-                                              [&](const KeyRange* range) { return range->contains(key); });
+bool PlannedWrites::erase(const KeyRange& range) {
+    if (range.single()) {
+        erased_.add_key(range.key);
+    } else if (range.unbounded()) {
+        erased_.add_from(range.key);
+    } else {
+        erased_.add_interval(range.key, range.end);
+    }
+    return !std::exchange(has_erased_, true);
 }
 
 std::uint64_t PlannedWrites::put_bytes(const KeyRange& range, bool keys_only) const {

@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "control/store/key_range_set.h"
 #include "control/store/store.h"
 
 namespace outrider::store {
@@ -33,20 +34,18 @@ class PlannedWrites {
     void put(std::string_view key, std::uint64_t bytes) { puts_[key] = bytes; }
 
     // Records a deletion. Returns true if it is the transaction's first one.
-    bool erase(const KeyRange& range) {
-        erased_.push_back(&range);
-        return erased_.size() == 1;
-    }
+    bool erase(const KeyRange& range);
 
     // Returns whether a recorded put or deletion covers the key.
-    bool touches(std::string_view key) const;
+    bool touches(std::string_view key) const { return puts_.contains(key) || erased_.contains(key); }
 
     // Returns the bytes of all puts in the range, including those deleted since.
     std::uint64_t put_bytes(const KeyRange& range, bool keys_only) const;
 
   private:
     std::map<std::string_view, std::uint64_t> puts_;  // the values' bytes
-    std::vector<const KeyRange*> erased_;
+    KeyRangeSet erased_;
+    bool has_erased_ = false;
 };
 
 class Transaction {

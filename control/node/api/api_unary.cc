@@ -200,7 +200,7 @@ void UnaryCall::begin_txn() {
         return;
     }
     const store::Status status =
-        store::Store::check(store::Command{.session = {}, .request = txn}, node().limits());
+        node().store().admit(store::Command{.session = {}, .request = txn}, node().limits());
     if (status != store::Status::kOk) {
         refuse(api::problem_of(status));
         return;
