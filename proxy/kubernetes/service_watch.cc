@@ -18,6 +18,9 @@ constexpr Duration kSliceListTimeout = std::chrono::seconds(10);
 constexpr Duration kWatchStableAfter = std::chrono::seconds(3);
 // A longer Retry-After is cut to this, because the addresses are not updated meanwhile.
 constexpr Duration kRelistRetryAfterMax = std::chrono::seconds(15);
+// Passing the addresses on takes time for each of them, so the events that follow a merge are collected for
+// this long: 0.1 s with 4,000 pods. The first event after a quiet period does not wait.
+constexpr Duration kMergeGapPerAddress = std::chrono::microseconds(25);
 
 // Every pod has an address in the Kubernetes cluster's primary IP family. The API server's Service always
 // uses that family, so its address shows which family is primary.
@@ -79,19 +82,25 @@ void ServiceWatch::on_list(const Reply& reply) {
     if (!watch_failed_) failure_.clear();
 
     loop_.schedule(watch_stable_timer_, kWatchStableAfter);
-    watch_ = api_->watch(
-        resource_, selector(), version,
-        [this](const std::string& type, const nlohmann::json& object) {
-            slices_.apply(type, object);
-            merged_ = slices_.merge();
-            report();
-        },
-        [this](const std::string& failure, Duration retry_after) {
-            loop_.cancel(watch_stable_timer_);
-            watch_failed_ = !failure.empty();
-            retry(failure, retry_after);
-        });
+    watch_ = api_->watch(resource_, selector(), version, std::bind_front(&ServiceWatch::on_event, this),
+                         [this](const std::string& failure, Duration retry_after) {
+                             loop_.cancel(watch_stable_timer_);
+                             watch_failed_ = !failure.empty();
+                             retry(failure, retry_after);
+                         });
+    merge();
+}
+
+void ServiceWatch::on_event(const std::string& type, const nlohmann::json& object) {
+    slices_.apply(type, object);
+    if (merge_timer_.scheduled()) return;
+    loop_.schedule(merge_timer_, std::max(next_merge_ - loop_.now(), Duration(0)));
+}
+
+void ServiceWatch::merge() {
+    loop_.cancel(merge_timer_);
     merged_ = slices_.merge();
+    next_merge_ = loop_.now() + kMergeGapPerAddress * static_cast<int>(merged_->addresses.size());
     report();
 }
 

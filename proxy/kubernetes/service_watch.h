@@ -29,8 +29,9 @@ Duration relist_wait(unsigned attempts, Random& random);
 
 class ServiceWatch final {
   public:
-    // Receives all addresses, as "ip:port", after each list, event or failure. `addresses` is null until a
-    // list has succeeded. `failure` says why addresses are missing or may be stale, and is otherwise empty.
+    // Receives all addresses, as "ip:port", after each list, burst of events or failure. `addresses` is null
+    // until a list has succeeded. `failure` says why addresses are missing or may be stale, and is otherwise
+    // empty.
     using OnChange = std::function<void(const std::set<std::string>* addresses, const std::string& failure)>;
 
     // Sends the first list request from a timer of `loop`. Destroying the object cancels all its requests.
@@ -40,6 +41,8 @@ class ServiceWatch final {
     void on_watch_stable();
     void list();
     void on_list(const Reply& reply);
+    void on_event(const std::string& type, const nlohmann::json& object);
+    void merge();
     void retry(std::string failure, Duration retry_after = {});
     void report();
     std::string selector() const;
@@ -56,6 +59,8 @@ class ServiceWatch final {
     http::Fetch watch_;
     MemberTimer<&ServiceWatch::list> list_timer_{*this};
     MemberTimer<&ServiceWatch::on_watch_stable> watch_stable_timer_{*this};
+    MemberTimer<&ServiceWatch::merge> merge_timer_{*this};
+    Instant next_merge_{};  // the earliest time
     unsigned attempts_ = 0;
 
     // A successful list does not clear the failure of a watch, because the pod's Role may allow only lists.
