@@ -10,7 +10,8 @@
 
 namespace outrider::json {
 
-// Never throws for invalid JSON. The result then has no fields, and its is_discarded() returns true.
+// Never throws. If the text is invalid or exceeds the default Limits (limits.h), the result has no fields,
+// and its is_discarded() returns true.
 nlohmann::json parse_document(std::string_view text);
 
 }  // namespace outrider::json

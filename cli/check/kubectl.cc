@@ -9,6 +9,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/json/limits.h"
 #include "base/printable.h"
 #include "base/uv/loop.h"
 #include "cli/common/admin_client.h"
@@ -21,7 +22,8 @@ constexpr Duration kKubectlTimeout = std::chrono::seconds(30);
 constexpr Duration kKubectlPollInterval = std::chrono::milliseconds(20);
 constexpr std::size_t kKubectlOutputMax = std::size_t{64} << 20;
 constexpr std::size_t kKubectlMessageMax = 500;
-constexpr int kKubectlDepthMax = 64;
+// A pod controls this input. The largest list of pods that fits the output has about 2 million values.
+constexpr json::Limits kKubectlLimits{.values_max = 4'000'000, .members_max = 20'000};
 
 // Collects a child's output in memory. Unlike a pipe, it needs no reader while the child runs.
 class CapturedOutput {
@@ -83,9 +85,10 @@ Result<Json> run_kubectl(std::vector<std::string> arguments) {
         return Error{"kubectl: " + printable_text(message.erase(message.find_last_not_of(' ') + 1))};
     }
 
-    // Limit the depth, because copying a JSON value is recursive and a pod controls this input.
-    const auto is_shallow = [](int depth, Json::parse_event_t, Json&) { return depth < kKubectlDepthMax; };
-    Json parsed = Json::parse(output.last(kKubectlOutputMax), is_shallow, /*allow_exceptions=*/false);
+    const std::string text = output.last(kKubectlOutputMax);
+    if (!json::is_within(kKubectlLimits, text))
+        return Error{"kubectl printed JSON that has too many values, or is nested too deeply"};
+    Json parsed = Json::parse(text, nullptr, /*allow_exceptions=*/false);
     if (!parsed.is_object()) return Error{"kubectl did not print a JSON object"};
     return Result<Json>(std::move(parsed));
 }

@@ -14,8 +14,10 @@
 #endif
 
 #include "base/json/document.h"
+#include "base/json/limits.h"
 #include "control/api/convert.h"
 #include "control/proto/election.pb.h"
+#include "control/proto/item_count.h"
 #include "control/proto/rpc.pb.h"
 #include "control/proto/session.pb.h"
 
@@ -115,11 +117,17 @@ Result<std::size_t> grpc_size(std::string_view bytes) {
     return message.kind == Kind::kWhole ? grpc::kPrefixSize + message.bytes.size() : 0;
 }
 
+// Clients recognize etcd's text for a request that is too large.
+Error too_many_items() {
+    return Error{std::string(problem_of(store::Status::kRequestTooLarge).text)};
+}
+
 Result<void> read_grpc(std::string_view bytes, google::protobuf::Message& message) {
     const Result<std::size_t> size = grpc_size(bytes);
     if (!size) return size.error();
     if (*size == 0 || *size != bytes.size()) return Error{"this call takes exactly one message"};
     bytes.remove_prefix(grpc::kPrefixSize);
+    if (control::ItemCounter::exceeds(kRequestItemsMax, bytes, message)) return too_many_items();
 #if GOOGLE_PROTOBUF_VERSION < 4022000
     // Silence protobuf, which would log an error for every string from a client that is not UTF-8.
     const google::protobuf::LogSilencer silence;
@@ -154,14 +162,6 @@ Result<std::string> first_object(std::string_view body) {
     return std::move(**object);
 }
 
-// Recognizes protobuf's error message for an unknown JSON field. Protobuf 22 changed the wording and varies
-// the number of spaces, so both wordings are matched with the spaces removed.
-bool is_about_unknown_field(std::string error) {
-    std::erase(error, ' ');
-    return error.find("Cannotfindfield") != std::string::npos ||
-           error.find("nosuchfield") != std::string::npos;
-}
-
 // Looks up a field by its name in the schema or its camelCase name. Returns null if `type` has no such field.
 const google::protobuf::FieldDescriptor* find_json_field(const google::protobuf::Descriptor& type,
                                                          const std::string& name) {
@@ -172,12 +172,12 @@ const google::protobuf::FieldDescriptor* find_json_field(const google::protobuf:
     return nullptr;
 }
 
-// Removes the fields that the schema does not have. `value` is a message of `type`, or a list of such
-// messages. The recursion is bounded, because first_object() has limited the nesting depth.
-void erase_unknown_fields(nlohmann::json& value, const google::protobuf::Descriptor& type) {
+// Removes the fields that the schema does not have, and the line breaks in base64. `value` is a message of
+// `type`, or a list of such messages. The recursion is bounded, because parse_document() limits the depth.
+void erase_what_etcd_ignores(nlohmann::json& value, const google::protobuf::Descriptor& type) {
     if (value.is_array()) {
         for (nlohmann::json& element : value)
-            erase_unknown_fields(element, type);
+            erase_what_etcd_ignores(element, type);
     }
     if (!value.is_object()) return;
 
@@ -187,43 +187,30 @@ void erase_unknown_fields(nlohmann::json& value, const google::protobuf::Descrip
             member = value.erase(member);
             continue;
         }
-        if (field->message_type() != nullptr) erase_unknown_fields(*member, *field->message_type());
+        if (field->message_type() != nullptr) erase_what_etcd_ignores(*member, *field->message_type());
+        if (field->type() == google::protobuf::FieldDescriptor::TYPE_BYTES && member->is_string())
+            std::erase_if(member->get_ref<std::string&>(), [](char c) { return c == '\n' || c == '\r'; });
         ++member;
     }
 }
 
-// Parses the JSON into `message`, ignoring unknown fields. Protobuf's option ignore_unknown_fields is not
-// used, because it also ignores unknown enum names. A misspelled comparison such as "GRAETER" would then
-// silently become the default, EQUAL.
-auto read_json(const std::string& object, google::protobuf::Message& message) {
+// Parses the JSON into `message`. If protobuf refuses it, tries once more without what only etcd accepts.
+//
+// Protobuf's option ignore_unknown_fields is not used, because it also ignores unknown enum names. A
+// misspelled comparison such as "GRAETER" would then silently become the default, EQUAL.
+Result<void> read_json(const std::string& object, google::protobuf::Message& message) {
+    if (!json::is_within({.elements_max = kRequestItemsMax}, object)) return too_many_items();
     auto status = google::protobuf::util::JsonStringToMessage(object, &message);
-    if (status.ok() || !is_about_unknown_field(std::string(status.message()))) return status;
+    if (status.ok()) return {};
 
-    nlohmann::json value = json::parse_document(object);
-    if (value.is_discarded()) return status;
-    erase_unknown_fields(value, *message.GetDescriptor());
     message.Clear();
-    return google::protobuf::util::JsonStringToMessage(value.dump(), &message);
-}
-
-// Removes escaped line breaks from the JSON's strings.
-std::string without_line_breaks(std::string_view object) {
-    constexpr std::array<std::string_view, 6> kBreaks{"\\n",     "\\r",     "\\u000a",
-                                                      "\\u000A", "\\u000d", "\\u000D"};
-    std::string out;
-    while (true) {
-        const std::size_t escape = object.find('\\');
-        if (escape == std::string_view::npos) break;
-
-        out.append(object.substr(0, escape));
-        object.remove_prefix(escape);
-        const auto found = std::find_if(kBreaks.begin(), kBreaks.end(),
-                                        [&](std::string_view text) { return object.starts_with(text); });
-        const std::size_t size = found == kBreaks.end() ? 2 : found->size();
-        if (found == kBreaks.end()) out.append(object.substr(0, size));
-        object.remove_prefix(std::min(size, object.size()));
+    if (nlohmann::json value = json::parse_document(object); !value.is_discarded()) {
+        erase_what_etcd_ignores(value, *message.GetDescriptor());
+        const std::string text = std::exchange(value, {}).dump();
+        status = google::protobuf::util::JsonStringToMessage(text, &message);
     }
-    return out.append(object);
+    if (!status.ok()) return Error{std::string(status.message()).substr(0, kParseErrorBytesMax)};
+    return {};
 }
 
 template <typename Message>
@@ -238,15 +225,7 @@ Result<Message> parse(Encoded body) {
     if (!object) return object.error();
     if (object->empty()) return message;
 
-    auto status = read_json(*object, message);
-    // If parsing failed, try again without line breaks. etcd accepts them in base64 values, but protobuf's
-    // decoder does not.
-    if (!status.ok()) {
-        message.Clear();
-        if (const std::string joined = without_line_breaks(*object); joined.size() < object->size())
-            status = read_json(joined, message);
-    }
-    if (!status.ok()) return Error{std::string(status.message()).substr(0, kParseErrorBytesMax)};
+    if (const auto read = read_json(*object, message); !read) return read.error();
     return message;
 }
 

@@ -10,7 +10,7 @@
 // Unlike etcd, the parser also accepts unpadded and URL-safe base64: readers of RFC 8259 differ on this, and
 // proto3's JSON mapping allows both. The error texts for malformed JSON are ours; etcd's come from Go.
 //
-// kBodyBytesMax and kJsonDepthMax are enforced before parsing.
+// kBodyBytesMax, kJsonDepthMax and kRequestItemsMax are enforced before parsing.
 #pragma once
 
 #include <cstdint>
@@ -33,6 +33,10 @@ namespace outrider::api {
 inline constexpr std::size_t kBodyBytesMax = std::size_t{4} << 20;
 
 inline constexpr std::size_t kJsonDepthMax = 64;
+
+// Bounds the entries of all lists of a request, such as the comparisons and operations of nested
+// transactions. It is more than the operations that fit store::Limits::request_bytes_max.
+inline constexpr std::size_t kRequestItemsMax = 100'000;
 
 // Lists the methods of the API. A "stream" has many request and response messages.
 enum class Call : std::uint8_t {

@@ -4,6 +4,7 @@
 
 #include <google/protobuf/util/json_util.h>
 
+#include "base/json/limits.h"
 #include "base/sha256.h"
 #include "base/tls/options.h"
 #include "control/api/errors.h"
@@ -35,6 +36,9 @@ bool refuses_secret(const v3::Refusal& refusal) {
 }
 
 bool from_json(std::string_view text, google::protobuf::Message& message) {
+    // A key takes over 64 bytes of a response, so the largest response that a client accepts has fewer.
+    constexpr std::size_t kElementsMax = 1'600'000;
+    if (!json::is_within({.values_max = SIZE_MAX, .elements_max = kElementsMax}, text)) return false;
     google::protobuf::util::JsonParseOptions options;
     options.ignore_unknown_fields = true;
     return google::protobuf::util::JsonStringToMessage({text.data(), text.size()}, &message, options).ok();

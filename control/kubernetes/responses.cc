@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 
 #include "base/json/document.h"
+#include "base/json/limits.h"
 
 namespace outrider::kubernetes {
 
@@ -58,6 +59,11 @@ Reply decode_reply(const Resource& resource, int status, std::string_view body) 
                     status == 422 && status_message(json).find("resourceVersion") != std::string::npos};
     }
 
+    if (json.is_discarded() && !json::is_within({}, body)) {
+        const json::Limits limits;
+        return {.failure = fmt::format("the API server's response has more than {} values, or {} levels",
+                                       limits.values_max, limits.depth_max)};
+    }
     if (!json.is_object()) return {.failure = "the API server's response is not a JSON object"};
     Reply out{.status = status};
     out.body = std::move(json);

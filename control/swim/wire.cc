@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "control/proto/item_count.h"
 #include "control/proto/swim.pb.h"
 
 namespace outrider::swim {
@@ -12,6 +13,9 @@ namespace pb = control::swim;
 constexpr std::size_t kNameBytesMax = 253;
 constexpr std::size_t kAddressBytesMax = 64;
 constexpr std::size_t kCommitBytesMax = 512;
+
+// The largest valid message has about half as many items. The rest is for fields that a later release adds.
+constexpr std::size_t kMessageItemsMax = 8 * (kLivingMax + kGoneMax);
 
 // Upper bounds on protobuf's overhead for tags, lengths and numbers, excluding the bytes of the strings.
 constexpr std::size_t kMemberOverheadBytes = 60;
@@ -112,7 +116,8 @@ std::string encode(const Message& message, Instant now) {
 
 std::optional<Message> decode(std::string_view bytes, Instant now) {
     pb::Message in;
-    if (!in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
+    if (control::ItemCounter::exceeds(kMessageItemsMax, bytes, in) ||
+        !in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
         in.kind() > static_cast<std::uint32_t>(Message::Kind::kVersion) ||
         !is_printable(in.commit(), kCommitBytesMax) ||
         in.finding() > static_cast<std::uint32_t>(ProbeResult::kAcked) ||

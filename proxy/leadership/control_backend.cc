@@ -12,6 +12,7 @@
 
 #include "base/http/grpc.h"
 #include "base/json/accessors.h"
+#include "base/json/document.h"
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "config/text/syntax.h"
@@ -83,7 +84,7 @@ std::string leader_text(const leadership::Leader& leader, const std::string& ann
 }
 
 leadership::Leader leader_from(const std::string& text) {
-    const Json value = Json::parse(text, nullptr, /*allow_exceptions=*/false);
+    const nlohmann::json value = json::parse_document(text);
     const auto field = [&](const char* name) { return json::text_of(json::at(value, name)); };
     const Result<config::HostPort> parsed = config::parse_host_port(field("address"));
     const config::HostPort address = parsed ? *parsed : config::HostPort{};

@@ -15,11 +15,15 @@
 #include "base/uv/tcp_stream.h"
 #include "control/node/environment/frame.h"
 #include "control/node/peers/peers.h"
+#include "control/proto/item_count.h"
 
 namespace outrider::node {
 
 // Above this many queued bytes, a link writes without waiting for the end of the turn.
 inline constexpr std::size_t kLinkFlushBytes = std::size_t{1} << 20;
+
+// This is far above raft::Options::message_entries_max, the longest list in a valid frame.
+inline constexpr std::size_t kPeerFrameItemsMax = 100'000;
 
 inline constexpr int kPingsPerSilenceTimeout = 3;
 
@@ -203,7 +207,8 @@ class Peers::Link final : public uv::TcpStream {
         }
 
         proto::Frame& frame = owner_.incoming_;
-        if (!frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) {
+        if (control::ItemCounter::exceeds(kPeerFrameItemsMax, payload, frame) ||
+            !frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) {
             end_on_garbage("not a valid message");
             return false;
         }

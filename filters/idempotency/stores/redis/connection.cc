@@ -10,13 +10,21 @@ namespace outrider::idempotency {
 
 namespace {
 
-bool is_allowed_array(const redisReadTask& task, std::size_t elements) {
+// Counts the array's elements against the limit of the whole reply, and returns whether they fit. The count
+// is kept in the `integer` of the reply's outermost array, which hiredis does not use.
+bool admit_array(const redisReadTask& task, std::size_t elements) {
     constexpr std::size_t kElementsMax = std::size_t{1} << 20;
     constexpr int kDepthMax = 8;
-    int depth = 0;
-    for (const redisReadTask* outer = &task; outer != nullptr; outer = outer->parent)
+    int depth = 1;
+    const redisReadTask* outermost = &task;
+    for (; outermost->parent != nullptr; outermost = outermost->parent)
         ++depth;
-    return depth <= kDepthMax && elements <= kElementsMax;
+    if (depth > kDepthMax || elements > kElementsMax) return false;
+    if (depth == 1) return true;
+
+    redisReply& reply = *static_cast<redisReply*>(outermost->obj);
+    reply.integer += static_cast<long long>(elements);
+    return reply.elements + static_cast<std::size_t>(reply.integer) <= kElementsMax;
 }
 
 }  // namespace
@@ -30,7 +38,7 @@ RedisReader make_redis_reader() {
         redisReplyObjectFunctions functions = plain;
         // The type of `elements` depends on the version of hiredis.
         functions.createArray = [](const redisReadTask* task, auto elements) -> void* {
-            const bool allowed = is_allowed_array(*task, static_cast<std::size_t>(elements));
+            const bool allowed = admit_array(*task, static_cast<std::size_t>(elements));
             return allowed ? plain.createArray(task, elements) : nullptr;
         };
         return functions;

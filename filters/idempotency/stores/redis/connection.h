@@ -31,7 +31,7 @@ using RedisReply = std::unique_ptr<redisReply, FreeRedisReply>;
 // Owns a parser of hiredis.
 using RedisReader = std::unique_ptr<redisReader, void (*)(redisReader*)>;
 
-// Returns a parser that refuses arrays that are longer or deeper than any that we ask for. hiredis would
+// Returns a parser that refuses replies that are larger or deeper than any that we ask for. hiredis would
 // allocate an array as soon as it is announced, and frees nested arrays by recursion. The parser reports a
 // refusal as a lack of memory.
 RedisReader make_redis_reader();
