@@ -2,7 +2,6 @@
 services and the examples in docs/exactly-once.md."""
 import contextlib
 import json
-import pathlib
 import re
 import subprocess
 import sys
@@ -14,6 +13,7 @@ import pytest
 from harness import Process, accepts, clock, free_port, node_environment, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
+from harness.guide_text import Section
 from harness.idempotency.key_schema import Key
 from harness.idempotency.keyed import assert_replay, fresh_key, listed, post, posted, problem_of, store_page
 from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
@@ -25,7 +25,7 @@ from harness.traffic.resilience import Gate, Turns, closes, status
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
-DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/exactly-once.md"
+EXAMPLES = Section("exactly-once", "Handlers that reject requests without a claim").text
 EXACTLY_ONCE = {"store": "db", "on_unknown": "exactly-once"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'
@@ -35,7 +35,7 @@ RECEIPT = '{"paid": "5 €"}'
 @pytest.fixture(scope="module")
 def postgres():
     with Postgres() as server:
-        server.sql(re.search(r"`(CREATE TABLE payments .*?)`", DOCS.read_text())[1]
+        server.sql(re.search(r"`(CREATE TABLE payments .*?)`", EXAMPLES)[1]
                    + "; GRANT ALL ON payments, payments_id_seq TO app")
         yield server
 
@@ -66,7 +66,7 @@ class Example(Process):
     def __init__(self, language, postgres):
         super().__init__()
         self.port = free_port()
-        (self.text,) = re.findall(rf"```{language}\n(.*?)```", DOCS.read_text(), re.DOTALL)
+        (self.text,) = re.findall(rf"```{language}\n(.*?)```", EXAMPLES, re.DOTALL)
         self.interpreter = [sys.executable, "-c"] if language == "python" else ["node", "-e"]
         self.environment = {"PORT": self.port, "DATABASE_URL": postgres.url("app"),
                             **(node_environment("pg") if language == "js" else {})}

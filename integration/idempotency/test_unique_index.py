@@ -16,8 +16,7 @@ from harness.sidecar import Sidecar, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("mariadbd")]
-(CONFIG,) = Section("exactly-once", "Configure the route").blocks
-TABLE, HANDLER = Section("exactly-once", "Write the handler").blocks
+CONFIG, TABLE, HANDLER = Section("exactly-once", "Use a unique index instead").blocks
 
 
 class MariaDb(Process):
