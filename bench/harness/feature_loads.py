@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import ssl
 import subprocess
@@ -30,11 +31,18 @@ def send(lab: Lab, proxy: Running, *options: object) -> float:
     return float(result["cpu_us"])
 
 
-def http1(path: str, *options: object, connections: int = 32, body: str = "") -> Load:
+def request_count(lab: Lab, size: int) -> int:
+    """Returns about as many requests of this size as one core serves in the time of a run."""
+    return max(16, int(lab.seconds * 30_000 / (1 + size / 20_000)))
+
+
+def http1(path: str, *options: object, size: int = 0, body: str = "") -> Load:
+    """`size` is that of a large response. RUN in the path becomes a number that no other run has."""
     def load(lab: Lab, proxy: Running) -> float:
         file = ["--body-file", lab.file(body, ".json" if body.startswith("{") else "")] if body else []
-        return send(lab, proxy, "--path", path, "--connections", connections, "--warmup", 0.05,
-                    "--seconds", lab.seconds, *file, *options)
+        moved = size + len(body)
+        return send(lab, proxy, "--path", path.replace("RUN", str(time.monotonic_ns())), *file, *options,
+                    "--connections", 32 if moved < 500_000 else 4, "--requests", request_count(lab, moved))
     return load
 
 
@@ -50,7 +58,7 @@ def hold_idle_clients(lab: Lab, proxy: Running, count: int) -> None:
 def h2load(wire: Wire, size: int, headers: tuple[str, ...] = ()) -> Load:
     """16 connections, with 8 streams each if they use HTTP/2."""
     def load(lab: Lab, proxy: Running) -> float:
-        count = max(128, int(lab.seconds * 20_000 / (1 + size / 20_000 + len(headers) / 30)))
+        count = max(128, request_count(lab, size + 10 * sum(map(len, headers))))
         options: list[object] = ["-m", 8] if wire.http2 else ["--h1"]
         if wire.service == "grpc":
             options += ["-d", lab.file(grpc_message(size)), "-H", "content-type: application/grpc",
@@ -61,7 +69,7 @@ def h2load(wire: Wire, size: int, headers: tuple[str, ...] = ()) -> Load:
             text = output_of("h2load", "-n", count, "-c", 16, "-N", 20, f"--tls13-ciphers={CIPHER}", *options,
                              f"{'https' if wire.tls else 'http'}://127.0.0.1:{proxy.port}/{size}")
             if f"status codes: {count} 2xx" not in text or f"({count * size}) data" not in text:
-                raise Failed(text[-900:])
+                raise Failed(" ".join(re.findall(r"^(?:requests|status codes): .*", text, re.M)))
             return count
         return proxy.cpu_us(work)
     return load

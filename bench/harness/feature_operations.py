@@ -113,8 +113,8 @@ def backup(kind: type[control_planes.Cluster], megabytes: int, lab: Lab) -> list
                 for _ in range(100)]
         if not leader.post("/v3/kv/txn", {"success": puts}, timeout=60):
             raise Failed(f"{cluster.kind} refused a transaction")
-    client: list[object] = [lab.program, "ctl"] if kind is control_planes.Outrider else ["etcdctl"]
-    return [*client, "--endpoints", f"127.0.0.1:{leader.port}", "snapshot", "save", lab.run / "backup"]
+    save: list[object] = ["--endpoints", f"127.0.0.1:{leader.port}", "snapshot", "save", lab.run / "backup"]
+    return [lab.program, "ctl", *save, "--force"] if kind is control_planes.Outrider else ["etcdctl", *save]
 
 
 def filled(start: Starter, lab: Lab, count: int) -> Running:
@@ -146,8 +146,10 @@ def on_redis(count: int, resolves: bool) -> Maker:
                            "--save", ""], port, lab.load_core)
         dropping = (f'[[cluster]]\nname = "bulk"\nendpoints = ["127.0.0.1:{lab.service("bulk")}"]\n'
                     '[[route]]\nlistener = "bench"\ncluster = "bulk"\nmatch.path = "/drop"\n'
-                    'idempotency.store = "keys"')
-        sidecar = filled(keyed(f'url = "redis://127.0.0.1:{port}"\n{dropping}'), lab, count)
+                    'idempotency = { store = "keys", namespace = "bench" }')
+        start = keyed(f'url = "redis://127.0.0.1:{port}"\naccept_loss = true\n{dropping}',
+                      ', namespace = "bench"')
+        sidecar = filled(start, lab, count)
 
         def probe() -> float:
             argv: list[object] = ["redis-cli", "-p", port, "--scan"]

@@ -128,6 +128,8 @@ def tuned_peers(wire: Wire, large: bool = False) -> dict[str, Starter]:
              "nginx": nginx(wire, "proxy_buffer_size 64k; proxy_buffers 4 64k; proxy_busy_buffers_size 128k; "
                                   "proxy_max_temp_file_size 0; proxy_request_buffering off; "
                                   "client_body_buffer_size 256k; grpc_buffer_size 64k;")}
+    if wire.service == "grpc":  # HAProxy 2.6 fails large calls with these buffers
+        peers["HAProxy"] = haproxy(wire)
     if wire == Wire():
         peers["HAProxy with splice"] = buffers("option splice-request\n  option splice-response")
     return peers

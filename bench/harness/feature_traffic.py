@@ -56,18 +56,16 @@ def compact(value: object) -> str:
 
 def http1_rows() -> Iterator[Row]:
     for label, size in SIZES.items():
-        large, connections = size > 1024, 32 if size < 10**6 else 4
-        for way, load in (("download", http1(f"/{size}", connections=connections)),
-                          ("upload", http1("/0", "--body", size, connections=connections))):
-            yield against_peers(f"HTTP/1.1 {way}, {label}", PLAIN, load, large)
+        for way, load in ("download", http1(f"/{size}", size=size)), ("upload", http1("/0", body="x" * size)):
+            yield against_peers(f"HTTP/1.1 {way}, {label}", PLAIN, load, large=size > 1024)
             if label == "10 MB":
                 yield Row(f"HTTP/1.1 {way}, {label}, default peers", under(outrider(), load),
                           {peer: under(start, load) for peer, start in default_peers(PLAIN).items()})
     yield against_peers("HTTP/1.1 chunked upload, 1 MB", PLAIN,
-                        http1("/0", "--body", 10**6, "--chunked", connections=4), large=True)
+                        http1("/0", "--chunked", body="x" * 10**6), large=True)
     yield against_peers("HTTP/1.1, 90 headers", PLAIN, http1("/1024", "--extra-fields", 90))
     yield against_peers("HTTP/1.1, new connection", PLAIN, loads.connections(PLAIN))
-    download = http1("/1000000", connections=4)
+    download = http1("/1000000", size=10**6)
 
     def crowded(lab: Lab) -> Probe:
         sidecar = outrider()(lab)
@@ -120,9 +118,9 @@ def route_rows() -> Iterator[Row]:
               baselines={"no limits": under(unlimited, loads.resident_mib)}, unit="MiB")
     for label in "100 KB", "10 MB":
         yield against_plain(f"buffer_body, {label}", outrider(route='buffer_body = "16MiB"'),
-                            http1("/0", "--body", SIZES[label], connections=4))
+                            http1("/0", body="x" * SIZES[label]))
     for label in SMALL_AND_LARGE:
-        post = http1(f"/1024?{NUMBER}", "--numbers", 10**6, "--body", SIZES[label])
+        post = http1(f"/1024?RUN-{NUMBER}", "--numbers", 10**6, body="x" * SIZES[label])
         yield against_plain(f"retry, {label}", outrider(route="safe = true\nretry = {}"), post)
         yield Row(f"observe_duplicates, {label}", under(outrider(), post),
                   baselines={"turned off": under(outrider(route="observe_duplicates = false"), post)})
