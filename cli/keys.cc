@@ -21,6 +21,7 @@
 #include "base/terminal.h"
 #include "base/units.h"
 #include "cli/common/admin_client.h"
+#include "cli/common/options.h"
 #include "cli/ctl/run.h"
 #include "config/text/source.h"
 #include "filters/idempotency/rules/key.h"
@@ -392,11 +393,6 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
         std::fflush(stdout);
     }
     return code;
-}
-
-// An unset shell variable must not select all keys.
-std::string check_not_empty(const std::string& text) {
-    return text.empty() ? "must not be empty" : "";
 }
 
 // Turns off allow_extra_args, with which CLI11 would read the key "[a,b]" as the two keys "a" and "b".

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include <CLI/CLI.hpp>
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 #include <spawn.h>
@@ -19,8 +20,8 @@
 #include "base/json/document.h"
 #include "base/units.h"
 #include "base/uv/loop.h"
+#include "cli/commands.h"
 #include "cli/common/admin_client.h"
-#include "cli/common/commands.h"
 #include "cli/common/executable.h"
 #include "proxy/request/pause_policy.h"
 
@@ -192,8 +193,15 @@ Result<void> wait_for_resume(RemotePause& remote, Instant deadline, const Blocke
     return Error{why + " within the timeout; held requests got 503, and the sidecar has resumed"};
 }
 
-}  // namespace
+struct PauseOptions {
+    AdminTarget target;
+    std::vector<std::string> clusters;
+    std::string timeout = "60s";
+    std::vector<std::string> command;
+};
 
+// Runs `command` while the sidecar holds the requests for `clusters`, for at most `timeout`. An empty list
+// selects the clusters of the local service. Returns the command's exit code if the command fails.
 int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clusters, Duration timeout,
                   const std::vector<std::string>& command) {
     const auto address = admin_address(target);
@@ -218,6 +226,31 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
     const auto resumed = wait_for_resume(remote, deadline, signals);
     const int resume_code = resumed ? 0 : failed(resumed.error().message);
     return code != 0 ? code : resume_code;
+}
+
+}  // namespace
+
+void add_pause(CLI::App& app, int& code, CommandWords arguments) {
+    const auto options = std::make_shared<PauseOptions>();
+    auto* pause =
+        app.add_subcommand("pause", "Hold requests while a command restarts your service: pause -- CMD ARG…");
+    add_admin_options(*pause, options->target);
+    pause
+        ->add_option("--cluster", options->clusters,
+                     "Pause this cluster; repeatable (default: those on this machine)")
+        ->allow_extra_args(false)
+        ->check(check_name);
+    pause->add_option("--timeout", options->timeout, "Resume after at most this long (default 60s)")
+        ->check(check_duration);
+    pause
+        ->add_option("command", options->command,
+                     "The command to run; it must not return until your service's old process has exited")
+        ->required();
+    pause->callback([=, &code] {
+        options->command = trailing_command(*pause, arguments);
+        code = pause_and_run(options->target, options->clusters, *parse_duration(options->timeout),
+                             options->command);
+    });
 }
 
 }  // namespace outrider::cli

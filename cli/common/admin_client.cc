@@ -3,7 +3,9 @@
 #include <CLI/CLI.hpp>
 
 #include "base/bytes.h"
+#include "base/terminal.h"
 #include "base/uv/acceptor.h"
+#include "base/uv/loop.h"
 #include "config/load_admin.h"
 #include "config/text/source.h"
 #include "config/text/syntax.h"
@@ -82,6 +84,32 @@ http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, co
                              const std::string& path, Duration timeout, const HttpCallDone& done) {
     return start_http_call(loop, reachable_address(address), admin_request(method, path, timeout),
                            {.server = "outrider"}, done);
+}
+
+int probe(const AdminTarget& target, const std::string& path, Duration timeout) {
+    const auto address = admin_address(target);
+    if (!address) return failed(address.error().message);
+    const auto response = admin_call(*address, "GET", path, timeout);
+    if (!response) return failed(unreachable_message(*address, response.error().message));
+    std::string_view line = response->body;
+    if (line.ends_with('\n')) line.remove_suffix(1);
+    print_escaped_line(response->status == 200 ? stdout : stderr, line);
+    return response->status == 200 ? 0 : 1;
+}
+
+std::string unreachable_message(const config::HostPort& address, const std::string& reason) {
+    return "cannot reach Outrider at " + config::to_string(address) + ": " + reason;
+}
+
+int failed(const std::string& reason) {
+    print_escaped_lines(stderr, "outrider: " + reason);
+    return 1;
+}
+
+void delay_for(Duration delay) {
+    uv::Loop loop;
+    loop.after(delay, [&] { loop.stop(); });
+    loop.run();
 }
 
 }  // namespace outrider::cli

@@ -5,7 +5,6 @@
 
 #include "base/result.h"
 #include "base/time.h"
-#include "cli/common/commands.h"
 #include "cli/common/http_call.h"
 
 namespace CLI {
@@ -16,6 +15,13 @@ namespace outrider::cli {
 
 // A sidecar refuses a change over TCP unless the request has this header. A web page cannot send it.
 inline constexpr const char* kAdminField = "Outrider-Admin: 1\r\n";
+
+// Says where a sidecar's admin endpoint is: at `address`, or where the configuration file says. If both are
+// empty, the endpoint is the socket in OUTRIDER_SOCKET, or else 127.0.0.1:9901.
+struct AdminTarget {
+    std::string address;  // host:port or unix:/path
+    std::string config_path;
+};
 
 // Adds --admin and --config to `command`. Their values go into `target`, which must outlive the parse.
 void add_admin_options(CLI::App& command, AdminTarget& target);
@@ -36,6 +42,9 @@ Result<HttpResponse> admin_call(const config::HostPort& address, const std::stri
 // handle, because destroying the handle cancels the request.
 http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, const std::string& method,
                              const std::string& path, Duration timeout, const HttpCallDone& done);
+
+// Requests `path`, such as /ready, and prints the response's body. Only status 200 is a success.
+int probe(const AdminTarget& target, const std::string& path, Duration timeout);
 
 // Returns the message for an admin call that has failed with `reason`.
 std::string unreachable_message(const config::HostPort& address, const std::string& reason);

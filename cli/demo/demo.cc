@@ -3,6 +3,8 @@
 #include <array>
 #include <cstdio>
 
+#include <CLI/CLI.hpp>
+
 #include "cli/demo/scenarios.h"
 
 namespace outrider::cli {
@@ -66,6 +68,8 @@ bool is_chosen(const Scenario& scenario, const DemoOptions& options) {
 }  // namespace
 }  // namespace tour
 
+namespace {
+
 std::vector<std::string> demo_scenario_names() {
     std::vector<std::string> names;
     for (const tour::Scenario& scenario : tour::kScenarios)
@@ -73,7 +77,9 @@ std::vector<std::string> demo_scenario_names() {
     return names;
 }
 
-int demo(const DemoOptions& options) {
+// Runs the tour, and returns the exit code. The code is 1 if a scenario failed, if the last fleet did not
+// start, or if a signal interrupted a tour with `exit_after_scenarios`.
+int run_demo(const DemoOptions& options) {
     tour::catch_signals();
     bool has_failed = false;
     try {
@@ -96,6 +102,29 @@ int demo(const DemoOptions& options) {
     }
     std::puts("\nAll processes have stopped.");
     return has_failed ? 1 : 0;
+}
+
+}  // namespace
+
+void add_demo(CLI::App& app, int& code) {
+    const auto options = std::make_shared<DemoOptions>();
+    auto* demo = app.add_subcommand(
+        "demo", "Take a tour of the features, then leave a small fleet running to experiment with");
+    auto* scenario = demo->add_option("scenario", options->scenario,
+                                      "Run only this scenario; the fleet keeps running only after `fleet`")
+                         ->check(CLI::IsMember(demo_scenario_names()));
+    auto* exit_flag = demo->add_flag("--exit", options->exit_after_scenarios,
+                                     "Exit after the scenarios, with code 1 if one of them failed");
+    demo->add_flag("--skip-scenarios", options->skip_scenarios,
+                   "Skip the scenarios, and only start the fleet")
+        ->excludes(scenario, exit_flag);
+    demo->add_option("--port", options->port,
+                     "The port of the fleet's first sidecar (default 8080, or any free port)");
+    demo->add_option("--admin-port", options->admin_port,
+                     "The port of that sidecar's admin UI (default 9901, or any free port)");
+    demo->add_option("--fleet-port", options->fleet_port,
+                     "The port of the fleet's admin UI (default 9902, or any free port)");
+    demo->callback([=, &code] { code = run_demo(*options); });
 }
 
 }  // namespace outrider::cli

@@ -5,7 +5,8 @@
 
 #include <cstdint>
 #include <string>
-#include <vector>
+
+#include "cli/common/options.h"
 
 namespace outrider::cli {
 
@@ -22,10 +23,6 @@ struct DemoOptions {
     std::uint16_t fleet_port = 9902;
 };
 
-std::vector<std::string> demo_scenario_names();
-
-// Runs the tour, and returns the exit code. The code is 1 if a scenario failed, if the last fleet did not
-// start, or if a signal interrupted a tour with `exit_after_scenarios`.
-int demo(const DemoOptions& options);
+void add_demo(CLI::App& app, int& code);
 
 }  // namespace outrider::cli

@@ -2,11 +2,14 @@
 
 #include <algorithm>
 #include <csignal>
+#include <cstring>
 #include <filesystem>
 #include <map>
 #include <memory>
+#include <optional>
 #include <random>
 
+#include <CLI/CLI.hpp>
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 #include <sys/signalfd.h>
@@ -16,18 +19,36 @@
 #include "base/json/document.h"
 #include "base/log.h"
 #include "base/printable.h"
+#include "base/units.h"
 #include "base/uv/poll.h"
 #include "cli/common/admin_client.h"
 #include "cli/exec/container_probe.h"
 #include "cli/exec/program.h"
 #include "cli/exec/wrapper_process.h"
+#include "cli/inject/probes.h"
 #include "config/text/syntax.h"
+#include "control/leadership/exec/exec_protocol.h"
 #include "control/leadership/exec/wrapper.h"
 
 namespace outrider::cli {
 
 namespace {
 using leadership::Wrapper;
+
+struct ExecOptions {
+    AdminTarget admin;
+    // Names a leadership group of the sidecar's configuration.
+    std::string group;
+    // The program must be healthy this soon after its start.
+    Duration start_timeout{};
+    // SIGKILL follows `stop_signal` after this time.
+    Duration stop_timeout{};
+    int stop_signal = SIGTERM;
+    // The wrapper runs these probes of a Kubernetes container in place of kubelet.
+    std::optional<ProbeSpecs> probes;
+    // Holds the program and its arguments, and must not be empty.
+    std::vector<std::string> command;
+};
 
 constexpr std::size_t kExecLineMax = 1000;
 
@@ -262,8 +283,8 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     int exit_code_ = 0;
 };
 
-}  // namespace
-
+// Copies the running binary to `path`, for any user to run. The file appears atomically.
+// Returns 0, or 1 with the reason on stderr.
 int copy_own_binary(const std::string& path) {
     namespace fs = std::filesystem;
     const std::string draft = path + ".part";
@@ -277,6 +298,9 @@ int copy_own_binary(const std::string& path) {
                   "; choose a path in a directory that this user can write to");
 }
 
+// Returns after SIGTERM or SIGINT: 0, or the exit code of a program that did not stop cleanly. A wrapper that
+// has ever had to kill its program returns 137 instead of 0. Returns 1 if the sidecar refuses the wrapper,
+// and 126 or 127 if the program is not executable or is missing.
 int exec_while_leading(const ExecOptions& options) {
     const Result<int> signals = take_signals();
     if (!signals) return failed(signals.error().message);
@@ -286,6 +310,79 @@ int exec_while_leading(const ExecOptions& options) {
 
     uv::Loop loop;
     return WrapperShell(loop, options, reachable_address(*admin), *signals).run();
+}
+
+struct ExecCommandOptions {
+    ExecOptions exec;
+    std::string start_timeout = to_string(leadership::kDefaultStartTimeout);
+    std::string stop_timeout = to_string(leadership::kDefaultStopTimeout);
+    std::string copy_path;
+};
+
+std::string check_exec_timeout(const std::string& text) {
+    const auto parsed = parse_duration(text);
+    if (!parsed) return parsed.error().message;
+    const bool fits = *parsed >= std::chrono::milliseconds(1) && *parsed <= leadership::kExecDurationMax;
+    return fits ? "" : "must be between 1ms and 1h";
+}
+
+// Takes a signal as Docker does: QUIT, SIGQUIT or 3.
+std::string signal_number(const std::string& text) {
+    for (const int number : {SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH, SIGKILL}) {
+        const std::string name = ::sigabbrev_np(number);
+        if (text == name || text == "SIG" + name || text == std::to_string(number))
+            return std::to_string(number);
+    }
+    throw CLI::ValidationError("expected TERM, INT, QUIT, HUP, USR1, USR2, WINCH or KILL");
+}
+
+}  // namespace
+
+void add_exec(CLI::App& app, int& code, CommandWords arguments) {
+    const auto options = std::make_shared<ExecCommandOptions>();
+    auto* exec = app.add_subcommand(
+        "exec", "Run a program only while the sidecar is the leader: exec --group NAME -- CMD ARG…");
+    auto* group = exec->add_option("--group", options->exec.group,
+                                   "The NAME of a [leadership.NAME] table with standby = \"cold\"")
+                      ->check(check_name);
+    add_admin_options(*exec, options->exec.admin);
+    exec->add_option("--start-timeout", options->start_timeout,
+                     "How long the program has to become healthy (default 60s)")
+        ->check(check_exec_timeout);
+    exec->add_option("--stop-timeout", options->stop_timeout,
+                     "How long to wait after the stop signal before SIGKILL (default 10s)")
+        ->check(check_exec_timeout);
+    exec->add_option("--stop-signal", options->exec.stop_signal,
+                     "The signal that stops the program, such as QUIT for nginx (default TERM)")
+        ->transform(signal_number)
+        ->type_name("TEXT");
+    const auto take_probes = [options](const std::string& json) {
+        const auto probes = parse_probes(json);
+        if (!probes) throw CLI::ValidationError("--probes", probes.error().message);
+        options->exec.probes = *probes;
+    };
+    exec->add_option_function<std::string>(
+        "--probes", take_probes,
+        "A container's startupProbe, readinessProbe and livenessProbe, as JSON. With this option, a failed "
+        "health check does not restart the program");
+    auto* program = exec->add_option("command", options->exec.command,
+                                     "The program to run; it must stay in the foreground");
+    auto* copy_to = exec->add_option("--copy-to", options->copy_path,
+                                     "Copy this binary to a path for use in another container, and exit")
+                        ->excludes(group, program);
+    exec->callback([=, &code] {
+        if (!copy_to->empty()) {
+            code = copy_own_binary(options->copy_path);
+            return;
+        }
+        for (const CLI::Option* needed : {group, program}) {
+            if (needed->empty()) throw CLI::RequiredError(needed->get_name());
+        }
+        options->exec.command = trailing_command(*exec, arguments);
+        options->exec.start_timeout = *parse_duration(options->start_timeout);
+        options->exec.stop_timeout = *parse_duration(options->stop_timeout);
+        code = exec_while_leading(options->exec);
+    });
 }
 
 }  // namespace outrider::cli

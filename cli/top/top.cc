@@ -1,14 +1,15 @@
-// Shows a sidecar's overview in a terminal each second, or prints it once.
+#include "cli/top/top.h"
+
 #include <algorithm>
 #include <cstdio>
 #include <string>
 #include <vector>
 
+#include <CLI/CLI.hpp>
 #include <fmt/format.h>
 
 #include "base/uv/loop.h"
 #include "cli/common/admin_client.h"
-#include "cli/common/commands.h"
 #include "cli/top/terminal.h"
 #include "cli/top/view.h"
 #include "config/text/syntax.h"
@@ -136,12 +137,18 @@ class LiveView {
     http::Fetch fetch_;
 };
 
-}  // namespace
+struct TopOptions {
+    AdminTarget target;
+    bool once = false;
+};
 
+// Prints the overview once, as the JSON of /overview?brief.
 int print_overview(const AdminTarget& target) {
     return probe(target, kOverviewPath, kOverviewTimeout);
 }
 
+// Shows the sidecar's overview, and refreshes it each second. With `once`, or if stdout is no terminal, the
+// command prints one overview and returns.
 int top(const AdminTarget& target, bool once) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);
@@ -157,6 +164,20 @@ int top(const AdminTarget& target, bool once) {
     for (const ScreenLine& line : *lines)
         std::puts(line.text.c_str());
     return 0;
+}
+
+}  // namespace
+
+void add_top(CLI::App& app, int& code) {
+    const auto options = std::make_shared<TopOptions>();
+    auto* command =
+        app.add_subcommand("top", "Show live alerts, traffic, routes, clusters and leaders; press q to quit");
+    add_admin_options(*command, options->target);
+    command->add_flag("--once", options->once, "Print once, without colors");
+    auto* json = command->add_flag("--json")->description("Print once, as JSON");
+    command->callback([=, &code] {
+        code = json->empty() ? top(options->target, options->once) : print_overview(options->target);
+    });
 }
 
 }  // namespace outrider::cli
