@@ -14,8 +14,8 @@ import yaml
 
 from harness.idempotency.postgres import Postgres
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT, Cluster
-from harness.kubernetes.guide import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
-                                      blocks, commands)
+from harness.kubernetes.guide import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, UNINSTALL,
+                                      Reader, blocks, commands)
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
@@ -27,7 +27,7 @@ def test_every_command_is_run_or_has_a_reason():
     assert {name for name, _ in BLOCK.findall(PAGE)} <= {"sh", "yaml", "toml", "text"}
     elsewhere = BLOCK.sub(lambda block: "" if block[1] == "sh" else block[2], PAGE)
     assert not re.findall(r"^ *(?:\$ )?(?:kubectl|docker|curl|outrider \w+ -).*", elsewhere, re.M)
-    assert {*CHECKS, *IN_ORDER} == set(SCRIPTS), "every section with commands needs a check of their effect"
+    assert {*CHECKS, *IN_ORDER, *UNINSTALL} == set(SCRIPTS), "each section's commands need a check"
 
 
 # ---- what a section needs before its commands

@@ -1,5 +1,4 @@
-"""Follows docs/control-plane.md and the Kubernetes section of control-plane-operations.md, under
-load.
+"""Follows docs/control-plane.md and the Kubernetes section of control-plane-operations.md, under load.
 
 Each scenario has a cluster of its own, so the commands can use the guide's namespaces unchanged.
 """
@@ -14,6 +13,7 @@ import yaml
 
 from harness.built import PROGRAM
 from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
+from harness.kubernetes.guide import UNINSTALL
 from harness.kubernetes.load import Load
 from harness.protocols.pki import ROOT
 from harness.guide_text import Section
@@ -177,7 +177,7 @@ def test_two_control_planes_refuse_each_other_and_an_uninstall_leaves_nothing(tm
             operator.run(f"{put} {control_plane}-secrets/control.secret")
             assert "secret is wrong" in operator.run(f"! {put} {other}-secrets/control.secret 2>&1")
 
-        for title in "Remove the sidecars", "Remove the control plane":
+        for title in UNINSTALL:
             operator.run(*Section("kubernetes", title).commands)
         kinds = "all,secret,configmap,serviceaccount,role,rolebinding,networkpolicy,lease,namespace"
         left = operator.run(f"kubectl get {kinds} -o name")

@@ -15,6 +15,8 @@ DEPLOYMENT = REPOSITORY / "integration/kubernetes/deployment.yaml"
 IMAGE = "registry.example/outrider:1.0.0-rc.1"
 NOT_RUN = {
     f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
+# test_whole_system.py runs these sections, because they need an installation to remove.
+UNINSTALL = ["Remove the sidecars", "Remove the control plane"]
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
 SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"^##? ", PAGE, flags=re.M)[1:]}
 
