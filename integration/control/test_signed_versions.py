@@ -17,6 +17,7 @@ from harness.control.coordination import KINDS
 from harness.control.gossip_group import KEY
 from harness.control.service import POLL_INTERVAL, Service, SigningKey, says
 from harness.faults import links
+from harness.guide_text import Section
 from harness.sidecar import listener, run, wait_until
 from harness.tiers import CONTROL_PLANES
 
@@ -129,7 +130,7 @@ def test_keys_are_added_and_changed_on_a_running_service(service, key, tmp_path)
     first = add(service, gossip=False)
     service.apply(says("one"), "--now").ends(0)
     (tmp_path / "sidecar.toml").write_text(says("one"))
-    guide, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/rollouts.md").read_text(), re.S)
+    guide = "\n".join(Section("rollouts", "Signed config versions").commands)
     subprocess.run(["sh", "-ec", guide], cwd=tmp_path, check=True, timeout=DEADLINE,
                    env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
                         "OUTRIDER_ENDPOINTS": service.control_plane.endpoints})

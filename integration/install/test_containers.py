@@ -1,5 +1,4 @@
-"""Runs docs/hosts.md and the Dockerfile of one-container.md, with the image of
-`.ci/release image`.
+"""Runs the containers of docs/hosts.md, with the image of `.ci/release image`.
 
 podman gets its own store and network namespace, so the guides' names and ports do not conflict with
 anything on the machine.
