@@ -250,6 +250,40 @@ def test_the_mark_decides_on_an_exactly_once_route(old):
         assert move.executed() == len(turns.scripts)
 
 
+@pytest.mark.parametrize("old", ["log", "redis"])
+def test_a_crashed_copy_is_resolved_as_executed_only_if_that_stops_its_retry(old):
+    def refusal(sidecar, *words):
+        done = keys_command(sidecar, "resolve", "unmarked", "--store", "old", "--executed", *words)
+        assert done.returncode == 1, "the verdict was accepted"
+        return done.stderr
+
+    turns, cut_off = Turns(), Gate(closes)
+    with Move(old, "postgres", turns) as move:
+        move.new.postgres.sql("CREATE TABLE payments (amount int); GRANT ALL ON payments TO app")
+        turns.scripts = (cut_off, marks(move, cut_off, 201, "{}"), marks(move, echo))
+        with move.sidecar("both", **EXACTLY_ONCE) as sidecar:
+            with posted(sidecar, "unmarked"):
+                wait_until(lambda: cut_off.waiting == 1)
+                with posted(sidecar, "marked"):
+                    wait_until(lambda: cut_off.waiting == 2)
+                    sidecar.kill()
+            cut_off.open()
+            clock.advance(60)
+            sidecar.start()
+            wait_until(lambda: len(listed(sidecar, "--store", "old", "--state", "unknown")) == 2)
+            for words in [], ["--status", "402"]:
+                assert "a retry would still be executed" in refusal(sidecar, *words)
+            resolve(sidecar, "marked", "--store", "old", "--executed")
+            assert post(sidecar, "marked").status == 201
+
+        with move.sidecar("old") as sidecar:
+            assert "on a sidecar that has previous_store" in refusal(sidecar)
+        with move.sidecar("both", **EXACTLY_ONCE) as sidecar:
+            resolve(sidecar, "unmarked", "--store", "old", "--not-executed")
+            assert post(sidecar, "unmarked").status == 200
+        assert move.executed() == 3
+
+
 def test_a_users_other_write_ends_the_replay_of_a_double_click_in_both_stores():
     def click(sidecar, target="/pay"):
         return post(sidecar, target=target, fields=[("Cookie", "session=ann")])

@@ -10,6 +10,7 @@
 #include "base/bytes.h"
 #include "base/http/message.h"
 #include "base/log.h"
+#include "filters/idempotency/stores/move/void_copy.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/operation.h"
 #include "proxy/alerts/store_monitor.h"
@@ -153,6 +154,13 @@ AdminReply resolved_reply(const Server& server, const std::string& store, const 
             return admin_problem(409, "the service may still execute the request until " +
                                           entry_json(store, entry).value("attempt_end", "its attempt_end") +
                                           "; look up the request again after that time");
+        case Resolved::kNoMark:
+            return admin_problem(
+                409,
+                "this is the previous store's copy of a key on an exactly-once route. The new store has no "
+                "commit for it, so a retry would still be executed. If the request is still running, look "
+                "again later; otherwise use --not-executed, after you have undone anything that your service "
+                "did without outrider.mark()");
     }
     return admin_problem(500, "");
 }
@@ -178,6 +186,14 @@ Result<Resolution> parse_resolution(const AdminRequest& request) {
     return Resolution(force ? Resolution::kForceNotExecuted : Resolution::kNotExecuted);
 }
 
+// Only a sidecar with both stores of a move can tell whether a copy is void (stores/move/void_copy.h).
+bool is_part_of_move(const config::Settings& settings, const std::string& store) {
+    return std::ranges::any_of(settings.routes, [&](const config::RouteSettings& route) {
+        const auto& keys = route.idempotency;
+        return keys && keys->moves() && (keys->store == store || keys->previous_store == store);
+    });
+}
+
 void resolve_entry(Server& server, const AdminRequest& request, const Resolution& wanted,
                    const Admin::Done& done) {
     const std::string& name = request.parameters[0];
@@ -190,6 +206,13 @@ void resolve_entry(Server& server, const AdminRequest& request, const Resolution
         }
         if (!etag.empty() && etag != etag_of(entry)) {
             done(admin_problem(409, "the key has changed since it was shown; look at it again"));
+            return;
+        }
+        if (wanted.outcome == Resolution::kExecuted && idempotency::is_void_copy(entry) &&
+            !is_part_of_move(server.snapshot().settings, name)) {
+            done(admin_problem(409,
+                               "the key's outcome is recorded in another store, to which its exactly-once "
+                               "route is moving; resolve it on a sidecar that has previous_store"));
             return;
         }
         Resolution resolution = wanted;

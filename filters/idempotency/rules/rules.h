@@ -460,6 +460,7 @@ enum class Resolved : std::uint8_t {
     kAbsent,
     kNotUnknown,  // in flight, or done
     kTooEarly,    // kNotExecuted before attempt_end
+    kNoMark,      // kExecuted for a void copy (stores/move/void_copy.h)
 };
 
 // Applies an operator's resolution. After kResolved the caller persists the key's new state or its absence,

@@ -3,6 +3,8 @@
 #include <utility>
 #include <vector>
 
+#include "filters/idempotency/stores/move/void_copy.h"
+
 namespace outrider::idempotency {
 namespace {
 
@@ -170,6 +172,37 @@ void hide_redundant_copies(const StorePair& pair, bool checks_all, const KeyPage
     count_down();
 }
 
+// Resolves a copy as executed, unless a retry would delete that copy as void and be executed all the same.
+void resolve_copy_as_executed(const PairRef& pair, const KeyView& copy, const Resolution& resolution,
+                              const ResolveDone& done) {
+    const auto resolve = [pair, id = copy.id, resolution, done] {
+        if (const std::shared_ptr<Store> previous = pair->previous.lock()) {
+            previous->resolve(id, resolution, done);
+        } else {
+            done(Error{"the store is closed"});
+        }
+    };
+    const std::optional<Digest> original = parse_digest(parse_request_name(copy.label.request).original);
+    if (!original || !is_void_copy(copy)) {
+        resolve();
+        return;
+    }
+    const std::shared_ptr<Store> store = pair->store.lock();
+    if (!store) {
+        done(Error{"the store is closed"});
+        return;
+    }
+    store->inspect(*original, [resolve, done](const Result<KeyView>& found) {
+        if (!found) {
+            done(found.error());
+        } else if (blocks_all_retries(*found)) {
+            resolve();
+        } else {
+            done(Resolved::kNoMark);
+        }
+    });
+}
+
 class PreviousStoreView final : public StoreView {
   public:
     using StoreView::StoreView;
@@ -183,6 +216,24 @@ class PreviousStoreView final : public StoreView {
             check_is_redundant(*pair, *entry, [done, shown = *entry](bool redundant) {
                 done(redundant ? KeyView{} : shown);
             });
+        });
+    }
+
+    void resolve(const Digest& key, const Resolution& resolution, ResolveDone done) override {
+        if (resolution.outcome != Resolution::kExecuted) {
+            store_->resolve(key, resolution, std::move(done));
+            return;
+        }
+        store_->inspect(key, [pair = pair_, resolution, done](const Result<KeyView>& copy) {
+            if (!copy) {
+                done(copy.error());
+            } else if (copy->phase == KeyPhase::kAbsent) {
+                done(Resolved::kAbsent);
+            } else if (copy->phase == KeyPhase::kInFlight) {
+                done(Resolved::kNotUnknown);
+            } else {
+                resolve_copy_as_executed(pair, *copy, resolution, done);
+            }
         });
     }
 

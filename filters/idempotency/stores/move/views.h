@@ -4,6 +4,7 @@
 //   * The view of the new store applies each resolution to the key's copy too.
 //   * The view of the previous store hides the copies that say the same as their originals. It shows any
 //     other copy, because that one can block a retry on its own, and must be resolved on its own.
+//   * That view refuses to resolve a void copy (void_copy.h) as executed, because the verdict would not hold.
 #pragma once
 
 #include <memory>

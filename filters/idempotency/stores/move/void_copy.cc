@@ -35,6 +35,11 @@ bool is_void_copy(const KeyView& entry) {
     return entry.phase == KeyPhase::kUnknown || (entry.phase == KeyPhase::kDone && entry.status / 100 != 2);
 }
 
+bool blocks_all_retries(const KeyView& original) {
+    return original.phase == KeyPhase::kUnknown ||
+           (original.phase == KeyPhase::kDone && original.status / 100 != 4);
+}
+
 void drop_void_copy(uv::Loop& main, const std::weak_ptr<Store>& previous, const Digest& id, uv::Loop& caller,
                     std::function<void(bool dropped)> done) {
     const DropDone reply = [&caller, on_reply = std::move(done)](bool dropped) {

@@ -18,6 +18,10 @@ namespace outrider::idempotency {
 // blocks. An entry of a replica with the old configuration is never void, and neither is a success.
 bool is_void_copy(const KeyView& entry);
 
+// Returns true if the new store grants no further claim while it has `original`, so that its copy never
+// becomes void. A claim in flight can still lapse, and a correction can replace a 4xx.
+bool blocks_all_retries(const KeyView& original);
+
 // Deletes the entry `id` from `previous` if is_void_copy(). Call this on the thread of `caller`, while
 // holding the claim in the new store. `done` runs later on that thread. `main` is the loop that has opened
 // the store.
