@@ -43,9 +43,8 @@ def test_a_log_of_another_format_is_refused_and_not_truncated(tmp_path, content,
         assert list(store.directory.glob("*.wal*")) == [segment] and segment.read_bytes() == content
 
 
-@pytest.mark.parametrize("command", [
-    "SET outrider:generation 21", "SET outrider:v2:generation 22", "HSET outrider:generation format 4"],
-    ids=["format 1", "format 2", "format 4"])
+@pytest.mark.parametrize("command", ["SET outrider:generation 21", "HSET outrider:generation format 4"],
+                         ids=["format 1", "format 4"])
 def test_a_redis_key_of_another_format_is_refused_and_unchanged(command):
     marker = command.split()[1]
     with StoreKind("redis") as store, endpoints(status(201)) as (app,):

@@ -36,16 +36,15 @@ def test_an_alert_that_keeps_changing_its_severity_warns():
                   alert % ("critical", "failures"): "stale 1 " * 10}, Warning="warning")
 
 
-@pytest.mark.parametrize("kinds, harms, pages", [
-    (("exactly_once_mark_missing", "unmarked"), ("duplicates", "doubles"), ["DuplicateExecutionPossible"]),
-    (("store_unavailable", "store"), ("failures", "failures"), ["MostReplicasFail"]),
-    (("endpoints_unusable", "endpoints"), ("failures", "failures"), []),
-    (("requests_failing", "traffic failures"), ("failures", "failures"), [])])
-def test_sidecars_of_this_release_and_of_0_9_page_alike(kinds, harms, pages):
-    for kind, harm in zip(kinds, harms):
-        alert = f'outrider_alert{{id="{kind} app",kind="{kind}",severity="critical",harm="{harm}"}}'
-        assert_fired({alert: ALWAYS, "outrider_ready": ALWAYS}, Warning="warning",
-                     **dict.fromkeys(pages, "critical"))
+@pytest.mark.parametrize("kind, harm, pages", [
+    ("exactly_once_mark_missing", "duplicates", ["DuplicateExecutionPossible"]),
+    ("store_unavailable", "failures", ["MostReplicasFail"]),
+    ("endpoints_unusable", "failures", []),
+    ("requests_failing", "failures", [])])
+def test_the_kind_and_harm_of_a_critical_alert_decide_whether_it_pages(kind, harm, pages):
+    alert = f'outrider_alert{{id="{kind} app",kind="{kind}",severity="critical",harm="{harm}"}}'
+    assert_fired({alert: ALWAYS, "outrider_ready": ALWAYS}, Warning="warning",
+                 **dict.fromkeys(pages, "critical"))
 
 
 def test_only_outriders_processes_are_down_or_short_of_descriptors():

@@ -86,9 +86,3 @@ def test_incomplete_values_for_tls_are_refused(values, message, capfd):
     with pytest.raises(subprocess.CalledProcessError):
         helm(4, "template", CHART, "--set", values)
     assert message in capfd.readouterr().err
-
-
-@pytest.mark.nightly
-@pytest.mark.realtime
-def test_the_reused_values_of_an_older_release_need_no_tls():
-    assert helm(4, "template", CHART, "--set", "tls=null") == helm(4, "template", CHART)

@@ -235,15 +235,6 @@ class VoteBackend final : public ElectionBackend, private Timer {
 
         const std::optional<leadership::Message> message = leadership::decode(payload);
         if (!message || message->from != from || closed_) return;
-        // Reject a reply (`asked` is set) from a member with the older protocol. Such a reply has no wall
-        // time, so its sender's clock would appear to be at 1970.
-        if (message->asked != 0 && message->wall == 0) {
-            static LogThrottle throttle;
-            if (throttle.allows(loop_.now()))
-                log_warning("rejected a vote from {}, which uses an older protocol: upgrade that member",
-                            from);
-            return;
-        }
 
         alone_ = false;
         deliver(*message);

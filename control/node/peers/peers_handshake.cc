@@ -80,10 +80,9 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
         why = fmt::format(
             "this node speaks peer protocol {}, the other speaks {}: upgrade one version at a time",
             kPeerProtocol, hello.protocol());
-    } else if ((hello.knows() & kPeerFeatures) != kPeerFeatures || hello.log_id() == 0) {
-        why = fmt::format(
-            "node {} speaks an older peer protocol: run the same version of outrider on all nodes",
-            hello.name());
+    } else if (hello.log_id() == 0) {
+        why = fmt::format("node {} did not identify its log: run the same version of outrider on all nodes",
+                          hello.name());
     } else if (hello.cluster_id() != self_.cluster_id) {
         why = fmt::format(
             "node {} belongs to a different cluster than {} ({:016x}, not {:016x}): make control.peers and "

@@ -58,12 +58,11 @@ spec:
         # Covers outages in which every replica stays ready: an expired certificate, a failed key store or a
         # missing leader. The `endpoints_unusable` alert is excluded because slow-starting replicas and
         # unused upstreams raise it too. If requests do fail, OutriderRequestsFail fires.
-        # Sidecars of 0.9 use the names "doubles", "traffic failures" and "endpoints".
         - alert: OutriderMostReplicasFail
           expr: |
             count by (namespace, job, id) (
-                outrider_alert{severity="critical", harm!~"duplicates|doubles",
-                  kind!~"requests_failing|endpoints_unusable|traffic failures|endpoints"})
+                outrider_alert{severity="critical", harm!="duplicates",
+                  kind!~"requests_failing|endpoints_unusable"})
               > on (namespace, job) group_left count by (namespace, job) (outrider_ready) / 2
           for: 5m
           labels: { severity: critical }
@@ -71,9 +70,8 @@ spec:
             summary: "Most replicas have the alert `{{ $labels.id }}`. Run `outrider top` for details."
 
         # There is no `for` clause because some of these alerts last only a minute.
-        # Sidecars of 0.9 call this harm "doubles".
         - alert: OutriderDuplicateExecutionPossible
-          expr: group by (namespace, job, id) (outrider_alert{harm=~"duplicates|doubles"})
+          expr: group by (namespace, job, id) (outrider_alert{harm="duplicates"})
           labels: { severity: critical }
           annotations:
             summary: "Requests can be executed twice: a replica has the alert `{{ $labels.id }}`. Query

@@ -341,12 +341,12 @@ TEST_F(NodeAmongPeers, AnUnknownPeerCannotStopTheNode) {
     EXPECT_TRUE(b->receive().has_hello());
 }
 
-TEST_F(NodeAmongPeers, APeerOfAnOlderProtocolIsRefusedWithAdvice) {
+TEST_F(NodeAmongPeers, AHelloWithoutALogIdIsRefusedWithAdvice) {
     start();
-    proto::Frame older = hello("b");
-    older.mutable_hello()->set_knows(1);
+    proto::Frame incomplete = hello("b");
+    incomplete.mutable_hello()->clear_log_id();
     const auto b = Peer::dial(port_);
-    b->send(older);
+    b->send(incomplete);
     EXPECT_THAT(b->receive().reject().reason(), testing::HasSubstr("run the same version of outrider"));
     EXPECT_EQ(kept("b"), 0U);
 }

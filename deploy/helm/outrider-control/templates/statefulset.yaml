@@ -1,4 +1,4 @@
-{{- $tls := .Values.tls | default dict -}}
+{{- $tls := .Values.tls -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -20,22 +20,16 @@ constexpr std::string_view kCurrent = "3";
 constexpr std::size_t kMarkerCopies = 16;
 constexpr std::size_t kIdDigits = 16;
 
-std::string marker_prefix(const RedisNames& names) {
-    return names.sharded ? with_hash_tag(names.prefix) : std::string(names.prefix);
-}
-
 std::string other_format_problem(const RedisNames& names) {
     return fmt::format(
         "Redis holds keys in a format that this version cannot read: start the version of Outrider that "
-        "wrote them, or stop that version and discard its keys with the Redis commands `DEL {0}generation` "
-        "and `DEL {0}v2:generation`",
-        marker_prefix(names));
+        "wrote them, or stop that version and discard its keys with the Redis command `DEL {}`",
+        redis_marker_name(names));
 }
 
 RedisRequest request(const RedisNames& names, WallTime now, bool may_create) {
     const std::string identity = fmt::format("{:0{}x} {}", uv::random_seed(), kIdDigits, now.unix_seconds());
-    return script_request(RedisScript::kMarker,
-                          {redis_marker_name(names), marker_prefix(names) + "v2:generation"},
+    return script_request(RedisScript::kMarker, {redis_marker_name(names)},
                           {kCurrent, identity, may_create ? "create" : "report"});
 }
 
@@ -159,7 +153,7 @@ void check_redis_format(uv::Loop& loop, RedisRouter& router, RedisShared& shared
 }
 
 std::string redis_marker_name(const RedisNames& names) {
-    return redis_format::marker_prefix(names) + "generation";
+    return (names.sharded ? with_hash_tag(names.prefix) : std::string(names.prefix)) + "generation";
 }
 
 std::string redis_format_problem(const RedisNames& names, const RedisShared& shared) {

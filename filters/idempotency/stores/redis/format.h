@@ -5,7 +5,6 @@
 //   Pgeneration     the marker: a hash with the fields `format`, which is 3, `identity`, and `uuids`
 //                   (redis/old_keys.h). The identity has random hex digits, a space, and its time in seconds
 //                   since 1970
-//   Pv2:generation  exists only in a store of version 0.3, which is refused and left untouched
 //
 // A store accepts claims only while it has the marker. Redis may lose the marker along with the keys, so the
 // marker is checked, and written if necessary, after each reconnect and with each status query.

@@ -122,9 +122,9 @@ return {record, redis.call('PTTL', key)}
 // only at a script's first write. DEL needs no memory, so it passes that check, and the later writes are then
 // allowed.
 constexpr std::string_view kMarker = R"lua(
-local marker, former = KEYS[1], KEYS[2]
+local marker = KEYS[1]
 local format, identity, absent = ARGV[1], ARGV[2], ARGV[3]
-if redis.call('EXISTS', marker, former) == 0 then
+if redis.call('EXISTS', marker) == 0 then
   if absent ~= 'create' then return 'absent' end
   redis.call('DEL', marker)
   redis.call('HSET', marker, 'format', format, 'uuids', 'indexed')

@@ -307,7 +307,7 @@ TEST(RedisFailures, AClaimAfterAReconnectWaitsForTheCheckOfTheFormat) {
     const RedisServer server;
     Worker worker(settings_for(server));
     server.ask({"FLUSHALL"});
-    server.ask({"INCR", "outrider:v2:generation"});
+    server.ask({"INCR", "outrider:generation"});
     server.ask({"CLIENT", "KILL", "TYPE", "normal"});
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->format == RedisFormat::kOther; }));
     TestCall call;
@@ -338,7 +338,7 @@ TEST(RedisFailures, ClaimDuringReconnectWaitsForTheFormatCheck) {
     const RedisServer server;
     Worker worker(settings_for(server));
     server.ask({"FLUSHALL"});
-    server.ask({"INCR", "outrider:v2:generation"});
+    server.ask({"INCR", "outrider:generation"});
     TestCall call;
     claim_while_reconnecting(server, worker, call);
     EXPECT_NE(call.as<StoreFailed>(), nullptr);
