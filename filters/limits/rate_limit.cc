@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <utility>
 
 #include "base/check.h"
 #include "base/random.h"
@@ -15,6 +16,11 @@ constexpr double kNanosPerSecond = 1e9;
 
 std::uint64_t nanos(Instant now) {
     return static_cast<std::uint64_t>(std::max<Duration::rep>(0, now.time_since_epoch().count()));
+}
+
+// At least one slot stays empty, so that each search ends.
+std::size_t slots_for(std::size_t keys) {
+    return keys + keys / 3 + 1;
 }
 
 }  // namespace
@@ -69,7 +75,7 @@ RateTable::RateTable(double rate, std::uint32_t burst, std::size_t keys_max)
     : scale_(rate, burst), keys_max_(keys_max) {
     require(keys_max > 0, "a table of rates has capacity for a key");
     static_assert(sizeof(Slot) * 4 / 3 <= kRateBytesPerKey);
-    slots_.resize(keys_max + keys_max / 3 + 1);
+    slots_.resize(slots_for(1));
 }
 
 RateDecision RateTable::take(std::uint64_t key_hash, Instant now) {
@@ -82,7 +88,8 @@ RateDecision RateTable::take(std::uint64_t key_hash, Instant now) {
             ++overflowed_;
             return overflow_.take(scale_, now);
         }
-        slot = find(key_hash);  // the sweep may shift slots
+        if (slots_.size() < slots_for(keys_ + 1)) grow();
+        slot = find(key_hash);  // slots may have moved
         slots_[slot] = Slot{.hash = key_hash, .bucket = {}};
         ++keys_;
     }
@@ -95,6 +102,14 @@ std::size_t RateTable::find(std::uint64_t hash) const {
         slot = next(slot);
     }
     return slot;
+}
+
+void RateTable::grow() {
+    const std::size_t size = slots_for(std::min(2 * keys_, keys_max_));
+    const std::vector<Slot> former = std::exchange(slots_, std::vector<Slot>(size));
+    for (const Slot& slot : former) {
+        if (slot.hash != 0) slots_[find(slot.hash)] = slot;
+    }
 }
 
 void RateTable::sweep(std::uint64_t now_ticks) {

@@ -183,11 +183,28 @@ TEST(RateTable, OverflowKeysShareOneBucket) {
     EXPECT_LT(table.keys(), 60u);
 }
 
+TEST(RateTable, MemoryFollowsTheKeysInUse) {
+    Random random(1);
+    RateTable table(1, 1, 1'000'000);
+    std::vector<std::uint64_t> known;
+    for (std::size_t keys = 0; keys < 5000; ++keys) {
+        ASSERT_LE(table.bytes(), 2 * keys * kRateBytesPerKey + 64);
+        known.push_back(random.next());
+        ASSERT_TRUE(table.take(known.back(), t0).allowed);
+    }
+    for (const std::uint64_t key : known)
+        ASSERT_FALSE(table.take(key, t0).allowed) << "growth has lost a bucket";
+
+    // Each bucket is full again after a second, so new keys take the place of old ones.
+    const std::size_t bytes = table.bytes();
+    for (int i = 0; i < 50'000; ++i)
+        table.take(random.next(), t0 + 1s + i * 1ms);
+    EXPECT_EQ(table.bytes(), bytes);
+}
+
 TEST(RateTable, AMillionRandomKeysStayBounded) {
     Random random(1);
     RateTable table(1, 5, 1000);
-    const std::size_t bytes = table.bytes();
-    EXPECT_LE(bytes, 1000 * kRateBytesPerKey + 64);
     Instant now = t0;
     for (int i = 0; i < 1'000'000; ++i) {
         // Each key occupies its slot for a second, so 10,000 keys per second overflow the table.
@@ -195,7 +212,7 @@ TEST(RateTable, AMillionRandomKeysStayBounded) {
         table.take(random.next(), now);
         ASSERT_LE(table.keys(), 1000u);
     }
-    EXPECT_EQ(table.bytes(), bytes);
+    EXPECT_LE(table.bytes(), 1000 * kRateBytesPerKey + 64);
     EXPECT_GT(table.overflowed(), 800'000u);
 
     for (int i = 0; i < 200'000; ++i) {
