@@ -113,6 +113,7 @@ Context::Context() : raw_(SSL_CTX_new(TLS_method())) {
     SSL_CTX_set_options(raw_, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION |
                                   SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA);
     SSL_CTX_set_num_tickets(raw_, 0);
+    SSL_CTX_set_timeout(raw_, kTicketLifetime.count());
     SSL_CTX_set_session_cache_mode(raw_, SSL_SESS_CACHE_OFF);
 
     // The chain is sent as the file has it. OpenSSL would otherwise build one in every handshake.

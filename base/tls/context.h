@@ -2,9 +2,10 @@
 // not read files or the clock.
 //
 // Invariants:
-//   * a Context never changes, so all threads share one. Renewal puts a new one into the Identity
+//   * a Context never changes, apart from its ticket keys, so all threads share one. Renewal puts a new one
+//     into the Identity, so a session is resumed only under the certificate with which it began
 //   * only TLS 1.2 and 1.3 with ECDHE and AEAD are supported (RFC 9113 section 9.2)
-//   * no session is resumed, because that would skip the check of the peer's certificate
+//   * a session is resumed only with Options::resumes, and never with early data
 #pragma once
 
 #include <memory>
@@ -15,6 +16,7 @@
 #include "base/result.h"
 #include "base/time.h"
 #include "base/tls/options.h"
+#include "base/tls/ticket_keys.h"
 
 struct ssl_ctx_st;
 struct x509_st;
@@ -77,6 +79,7 @@ class Context {
     WallTime expiry() const { return expiry_; }
 
     ssl_ctx_st* raw() const { return raw_; }
+    TicketKeys& ticket_keys() const { return ticket_keys_; }
 
   private:
     Context();
@@ -88,6 +91,7 @@ class Context {
     WallTime expiry_{INT64_MAX};
     std::vector<Certificate> chain_;
     std::vector<Certificate> roots_;
+    mutable TicketKeys ticket_keys_;
 };
 
 // Holds the current Context, which is replaced when the certificate files change. The Context may have only

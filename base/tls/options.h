@@ -61,6 +61,10 @@ struct Options {
 
     Offer offer = Offer::kHttp1;
 
+    // A server issues session tickets, and resumes sessions with them. It must have kPublic and no pre-shared
+    // keys, because a resumed session proves nothing about the client.
+    bool resumes = false;
+
     // A client requires this DNS name, IP address or SPIFFE id in the server's certificate. If the name is
     // empty, the server must be the same caller as this process (caller.h).
     std::string server_name{};

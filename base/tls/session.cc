@@ -209,6 +209,26 @@ struct Session::Callbacks {
         return 1;
     }
 
+    // Prepares OpenSSL to write a new session ticket, or to read the client's.
+    static int use_ticket_key(SSL* ssl, unsigned char* name, unsigned char* iv, EVP_CIPHER_CTX* cipher,
+                              EVP_MAC_CTX* mac, int issues) {
+        enum Outcome : std::uint8_t { kNoTicket, kUse, kUseAndReplace };
+        const Session& session = session_of(ssl);
+        if (!session.ticket_issuer_) return kNoTicket;
+        TicketKeys& keys = session.ticket_issuer_->ticket_keys();
+        const std::span<unsigned char, TicketKey::kNameSize> key_name(name, TicketKey::kNameSize);
+        if (issues == 1) {
+            keys.current(session.began_).begin_ticket(key_name, iv, cipher, mac);
+            return kUse;
+        }
+
+        const std::optional<TicketKey> key = keys.find(key_name, session.began_);
+        if (!key) return kNoTicket;
+        key->open_ticket(iv, cipher, mac);
+        // A client of TLS 1.3 uses each ticket once. In TLS 1.2, a new ticket would hold the same secret.
+        return SSL_version(ssl) == TLS1_3_VERSION ? kUseAndReplace : kUse;
+    }
+
     // Rejects a client whose pre-shared key is unknown. Without this check, OpenSSL would continue with
     // certificates, and the client could not tell a wrong secret from a server that requires mutual TLS. This
     // function is installed as the SNI callback, because that callback runs after find_key() for every
@@ -305,12 +325,13 @@ struct Session::Callbacks {
 void Session::install_callbacks(SSL_CTX* context) {
     SSL_CTX_set_alpn_select_cb(context, Callbacks::choose_protocol, nullptr);
     SSL_CTX_set_cert_verify_callback(context, Callbacks::verify, nullptr);
+    SSL_CTX_set_tlsext_ticket_key_evp_cb(context, Callbacks::use_ticket_key);
     SSL_CTX_callback_ctrl(context, SSL_CTRL_SET_TLSEXT_SERVERNAME_CB,
                           reinterpret_cast<void (*)()>(Callbacks::check_hello));
 }
 
 Session::Session(Options options, End end, WallTime now)
-    : options_(with_ring_keys(std::move(options))), end_(end) {
+    : options_(with_ring_keys(std::move(options))), began_(now), end_(end) {
     const std::shared_ptr<const Context> own = options_.identity ? options_.identity->context() : nullptr;
     if (own) own_caller_ = own->caller();
     const bool is_public = options_.mode == Mode::kPublic;
@@ -350,6 +371,8 @@ Session::Session(Options options, End end, WallTime now)
         SSL_set_accept_state(ssl_);
         if (!is_public) SSL_set_verify(ssl_, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
         if (uses_keys) accept_keys();
+        // A client that resumes sees no certificate, and so would not notice that ours has expired.
+        if (options_.resumes && now.unix_micros < own_expiry_.unix_micros) use_tickets(own);
         return;
     }
 
@@ -389,6 +412,14 @@ void Session::accept_keys() {
     SSL_set_psk_find_session_callback(ssl_, Callbacks::find_key);
 }
 
+void Session::use_tickets(std::shared_ptr<const Context> context) {
+    require(options_.mode == Mode::kPublic && !has_keys(options_),
+            "a server that authenticates its clients resumes no session");
+    ticket_issuer_ = std::move(context);
+    SSL_clear_options(ssl_, SSL_OP_NO_TICKET | SSL_OP_ALLOW_NO_DHE_KEX);
+    SSL_set_num_tickets(ssl_, 1);
+}
+
 void Session::begin(std::string_view in, std::string& out) {
     in_ = in;
     out_ = &out;
@@ -409,7 +440,7 @@ std::string_view Session::continue_handshake(std::string_view in, std::string& o
         return {};
     }
 
-    // No real session is ever resumed (context.h), so a resumption means that a pre-shared key was used.
+    // An end with pre-shared keys uses no tickets (use_tickets()), so a resumption means that a key was used.
     peer_has_key_ = !options_.keys.empty() && SSL_session_reused(ssl_) == 1;
     if (options_.mode == Mode::kSecret && !peer_has_key_) {
         fail(FailureKind::kProtocol, "the peer did not prove that it knows the secret");

@@ -13,6 +13,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <span>
 #include <string>
 #include <string_view>
@@ -24,6 +25,8 @@ struct ssl_st;
 struct ssl_ctx_st;
 
 namespace outrider::tls {
+
+class Context;
 
 enum class End : std::uint8_t { kClient, kServer };
 
@@ -103,12 +106,18 @@ class Session {
     struct Callbacks;
     void offer_key();
     void accept_keys();
+    void use_tickets(std::shared_ptr<const Context> context);
     void fail_key_handshake(int code, const char* reason);
     void begin(std::string_view in, std::string& out);
     void handle_ssl_error(int result);
     void fail(FailureKind kind, const char* reason);
 
     const Options options_;
+    const WallTime began_;
+
+    // Is null unless this server issues and accepts session tickets.
+    std::shared_ptr<const Context> ticket_issuer_;
+
     ssl_st* ssl_ = nullptr;
     std::string_view in_;         // during a call
     std::string* out_ = nullptr;  // during a call

@@ -4,6 +4,7 @@ import hmac
 import itertools
 import os
 import socket
+import ssl
 import subprocess
 
 import pytest
@@ -15,8 +16,9 @@ from harness.control.control_plane import CONTROL_SECRET, ControlNode, ControlPl
 from harness.control.rolling import RollingRestarts
 from harness.control.tls_node import TlsNode, files_of
 from harness.faults.far_link import Eavesdropper, FarLink
-from harness.protocols.pki import ADMIN, LEDGER, ROOT, WEB, TlsUpstream, client_context, tls_section
-from harness.sidecar import Sidecar, route, run, wait_until
+from harness.protocols.pki import (ADMIN, LEDGER, ROOT, WEB, ReturningClient, TlsUpstream, client_context,
+                                   tls_section)
+from harness.sidecar import Sidecar, request_bytes, route, run, wait_until
 
 NEW, UNKNOWN = "the next secret, of at least 32 characters", "a secret that no control-plane node knows"
 PLAIN_REQUESTS = 'outrider_plaintext_requests_total{listener="api"}'
@@ -186,6 +188,16 @@ def test_a_copied_identity_or_token_does_not_replace_the_key(mode):
             # With this cipher suite, the node ignores the pre-shared key and falls back to certificates.
             assert "200 OK" not in openssl_request(one.port, key, "-ciphersuites", "TLS_AES_256_GCM_SHA384",
                                                    "-cert", WEB.certificate, "-key", WEB.key)
+
+
+def test_a_returning_client_still_needs_the_secret():
+    with one_node(TlsNode, tls="public", secret=CONTROL_SECRET) as one:
+        for version in ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3:
+            client = ReturningClient(version)
+            put = request_bytes("/v3/kv/put", method="POST", body=b'{"key":"YQ==","value":"Yg=="}')
+            statuses = [client.visit(one.port, put) for _ in range(2)]
+            assert statuses[0] in (400, 401) and statuses[1] == statuses[0]
+            assert not client.resumed and not client.session.has_ticket
 
 
 def test_a_server_that_knows_a_retired_secret_gets_no_token_for_the_new_one(tmp_path):

@@ -171,6 +171,7 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Se
     limits.any_grpc_authority = !matches_hosts(s, all);
     limits.tls = {
         .mode = s.tls, .identity = parts.identity, .offer = s.http2 ? tls::Offer::kBoth : tls::Offer::kHttp1};
+    limits.tls.resumes = s.tls == tls::Mode::kPublic;
     // A member's key stands in for plain text, and never for a certificate.
     if (tls::accepts_plain_text(s.tls)) limits.tls.key_rings = member_key_rings(s, all, parts);
     return limits;

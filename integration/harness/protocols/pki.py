@@ -3,6 +3,7 @@ import datetime
 import ipaddress
 import itertools
 import pathlib
+import socket
 import ssl
 import tempfile
 
@@ -12,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from harness import clock, toml_table
 from harness.monitoring.exposition import scrape
-from harness.sidecar import Sidecar, ask
+from harness.sidecar import Sidecar, ask, request_bytes
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
@@ -112,6 +113,28 @@ class TlsClient(RawClient):
 
     def serial(self):
         return int(self.sock.getpeercert()["serialNumber"], 16)
+
+
+class ReturningClient:
+    """Opens a connection for each request, and offers the TLS session of the one before."""
+
+    def __init__(self, version, own=None, alpn=None):
+        self.context = client_context(own, version, alpn)
+        self.session = self.resumed = self.protocol = None
+
+    def visit(self, port, request=None):
+        """Returns the status of the response."""
+        with self.context.wrap_socket(socket.create_connection(("127.0.0.1", port), clock.DEADLINE),
+                                      session=self.session) as sock:
+            sock.sendall(request or request_bytes())
+            status = int(sock.recv(12).split()[1])
+            self.session, self.resumed = sock.session, sock.session_reused
+            self.protocol = sock.selected_alpn_protocol()
+            return status
+
+    def resumes(self, port):
+        assert self.visit(port) == 200
+        return self.resumed
 
 
 def get_as(own, sidecar, target="/", **request):

@@ -14,7 +14,7 @@ from harness import clock, toml_table
 from harness.clock import DEADLINE
 from harness.monitoring.exposition import scrape
 from harness.protocols.pki import (DOMAIN, LEDGER, ROOT, UNTRUSTED, WEB, TlsClient, TlsSidecar, TlsUpstream,
-                                   client_context, echo, get_as, tls_section)
+                                   echo, get_as, tls_section)
 from harness.sidecar import Load, Sidecar, app, ask, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient, Truncated
 
@@ -85,18 +85,6 @@ def test_a_wrong_certificate_gets_an_alert_and_reaches_nothing(server, kind, ver
         client.sock.recv(1)
     wait_until(lambda: server.handshakes("certificate") == before + 1)
     assert not server.upstream.heads
-
-
-@pytest.mark.parametrize("version", VERSIONS)
-def test_no_session_is_resumed(server, version):
-    context, session = client_context(WEB, version), None
-    for _ in range(2):
-        with context.wrap_socket(socket.create_connection(("127.0.0.1", server.port), DEADLINE),
-                                 session=session) as sock:
-            sock.sendall(request_bytes())
-            assert sock.recv(12) == b"HTTP/1.1 200"
-            session = sock.session
-            assert not sock.session_reused and not session.has_ticket
 
 
 @pytest.mark.needs("curl")
