@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <string>
 #include <string_view>
 
 #include "base/http/head_writer.h"
@@ -127,6 +128,10 @@ class ClientHandler {
     // read_limit_for_sink() of the stream to which the bytes go.
     virtual std::size_t response_capacity() { return uv::TcpStream::kRead; }
 
+    // Returns the connection to which the next body bytes may be spliced, or null. The handler gets no
+    // on_response_body() for such bytes.
+    virtual uv::TcpStream* response_splice_sink() { return nullptr; }
+
     // Request bytes are queued. The handler should write no more until on_request_drained().
     virtual void on_request_blocked() {}
     virtual void on_request_drained() {}
@@ -168,6 +173,15 @@ class ClientStream {
     // Sends body bytes with the framing of the head, or without framing in a tunnel. `stable` guarantees that
     // the bytes stay valid until the current event ends, which may save a copy.
     virtual void write_body(std::span<const std::string_view> slices, bool stable) = 0;
+
+    // Works like write_body(), for a large, non-empty body that the caller gives up. This may save a copy.
+    virtual void write_owned_body(std::string body) {
+        const std::string_view slice = body;
+        write_body({&slice, 1}, /*stable=*/false);
+    }
+
+    // Returns the connection into which body bytes may be spliced in place of write_body(), or null.
+    virtual uv::TcpStream* splice_sink() { return nullptr; }
 
     // Ends the request, or our direction of a tunnel. HTTP/1.1 sends trailers only after a chunked body.
     virtual void finish(std::span<const Field> trailers) = 0;

@@ -82,6 +82,11 @@ class RequestHandler {
     // read_limit_for_sink() of the stream to which the bytes go.
     virtual std::size_t request_capacity() { return uv::TcpStream::kRead; }
 
+    // Returns the connection to which the next body bytes may be spliced, or null. For such bytes, the
+    // handler gets on_request_spliced() instead of on_request_body().
+    virtual uv::TcpStream* request_splice_sink() { return nullptr; }
+    virtual void on_request_spliced() {}
+
     // Response bytes are queued. The handler should write no more until on_response_drained().
     virtual void on_response_blocked() {}
     virtual void on_response_drained() {}
@@ -188,6 +193,9 @@ class ServerStream {
     // Sends body bytes, unless the method or the status allows no body. `stable` guarantees that the bytes
     // stay valid until the current event ends, which may save a copy.
     virtual void write_body(std::span<const std::string_view> slices, bool stable) = 0;
+
+    // Returns the connection into which body bytes may be spliced in place of write_body(), or null.
+    virtual uv::TcpStream* splice_sink() { return nullptr; }
 
     // Ends the response, once. HTTP/1.1 sends trailers only after a chunked body.
     virtual void finish(std::span<const Field> trailers) = 0;

@@ -45,6 +45,14 @@ void ClientConnection::bind(ClientHandler& handler, const RequestOptions& option
     loop().cancel(idle_timer_);
 }
 
+void ClientConnection::write_owned_body(std::string body) {
+    char line[24];
+    if (chunked_) write_copy(chunk_line(line, body.size()));
+    write_owned(std::move(body));
+    if (chunked_) write_copy("\r\n");
+    record_written();
+}
+
 void ClientConnection::request_finished() {
     if (response_ == Response::kTunnel) {
         shutdown_write();
@@ -234,6 +242,17 @@ void ClientConnection::on_read(std::string_view data) {
                 return;
         }
     }
+}
+
+uv::TcpStream::SpliceOffer ClientConnection::splice_offer() {
+    const std::uint64_t bytes = parser_.skippable_bytes();
+    if (bytes == 0 || handler_ == nullptr || response_ != Response::kReceiving) return {};
+    return {.sink = handler_->response_splice_sink(), .bytes = bytes};
+}
+
+void ClientConnection::on_spliced_out(std::size_t bytes) {
+    restart_timeouts();
+    if (parser_.skip_body(bytes)) on_final_response_end({});
 }
 
 // `rest` holds any bytes that were read after the end of the response.

@@ -94,12 +94,17 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool connected() const override { return state_ == State::kOpen; }
     void send_before(Instant deadline) override { TcpStream::send_before(deadline); }
     std::size_t request_capacity() const override { return read_limit_for_sink(); }
+    void write_owned_body(std::string body) override;
+    uv::TcpStream* splice_sink() override { return chunked_ ? nullptr : this; }
     std::size_t queued() const override { return TcpStream::queued(); }
     std::size_t unread_response_bytes() const override { return unread_memory() != 0 ? arrived_bytes() : 0; }
     bool reused() const final { return uses_ > 1; }
     bool awaits_accept() override;
     bool bound() const { return handler_ != nullptr; }
     Instant idle_since() const { return idle_since_; }
+
+    // Returns the size of the latest response's body, as far as it has arrived.
+    std::uint64_t response_body_bytes() const { return parser_.body_bytes(); }
 
     void read_disable_response() override;
     void read_enable_response() override;
@@ -150,6 +155,9 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
         } else {
             write_copy(data);
         }
+        record_written();
+    }
+    void record_written() {
         if (response_ != Response::kAwaited) restart_timeouts();
     }
 
@@ -165,6 +173,9 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     std::size_t large_read_limit() override {
         return handler_ != nullptr ? handler_->response_capacity() : kRead;
     }
+    SpliceOffer splice_offer() override;
+    void on_spliced_in(std::size_t) override { record_written(); }
+    void on_spliced_out(std::size_t bytes) override;
 
     void fail(ClientError error, const char* reason);
     void fail(const ClientFailure& failure);

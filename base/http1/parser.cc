@@ -491,6 +491,21 @@ Step Http1Parser::parse_body(std::string_view input) {
     return {Step::Kind::kNeedMore, consumed};
 }
 
+// Within such a body, llhttp's only state is content_length, which counts down the missing bytes.
+std::uint64_t Http1Parser::skippable_bytes() const {
+    if (state_ != State::kBody || message_complete_) return 0;
+    if ((parser_.flags & (F_CONTENT_LENGTH | F_CHUNKED | F_TRANSFER_ENCODING)) != F_CONTENT_LENGTH) return 0;
+    return body_bytes_ + parser_.content_length >= kSkippableBodyMin ? parser_.content_length : 0;
+}
+
+bool Http1Parser::skip_body(std::uint64_t bytes) {
+    require(bytes != 0 && bytes <= skippable_bytes(), "only bytes of the body are skipped");
+    parser_.content_length -= bytes;
+    body_bytes_ += bytes;
+    message_complete_ = parser_.content_length == 0;
+    return message_complete_;
+}
+
 bool Http1Parser::finish() {
     if (state_ == State::kStart) return leading_crlf_ % 2 == 0;
     if (state_ == State::kDone) return true;

@@ -106,6 +106,18 @@ class Http1Parser {
     // Parses `input` up to the next event. Even an empty input may yield kEnd.
     Step step(std::string_view input);
 
+    // Returns how many further bytes of the body may bypass the parser: the rest of a large body that has a
+    // Content-Length, and otherwise 0. A smaller body takes so few reads that a splice would not pay.
+    std::uint64_t skippable_bytes() const;
+    static constexpr std::uint64_t kSkippableBodyMin = 256 * 1024;
+
+    // Counts at most skippable_bytes() as parsed. Returns true if they end the body. The next step() then
+    // yields kEnd.
+    bool skip_body(std::uint64_t bytes);
+
+    // Returns the size of the latest message's body so far, without framing. reset() does not change it.
+    std::uint64_t body_bytes() const { return body_bytes_; }
+
     // Call this when the peer has sent its FIN. Returns true if the input may end now: between messages, or
     // in a body that is delimited by the connection's close.
     bool finish();

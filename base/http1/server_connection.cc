@@ -138,6 +138,27 @@ std::size_t ServerConnection::large_read_limit() {
     return delivers_body() && back_ != nullptr ? back_->handler_->request_capacity() : kRead;
 }
 
+uv::TcpStream::SpliceOffer ServerConnection::splice_offer() {
+    const std::uint64_t bytes = parser_.skippable_bytes();
+    if (bytes == 0 || state_ != State::kOpen || input_ != Input::kBody || back_ == nullptr) return {};
+    if (pending_) return {};  // would be overtaken
+    return {.sink = back_->handler_->request_splice_sink(), .bytes = bytes};
+}
+
+void ServerConnection::on_spliced_out(std::size_t bytes) {
+    count_body(bytes);
+    back_->handler_->on_request_spliced();
+    if (parser_.skip_body(bytes)) process({});
+    if (!closing()) schedule_deadline_check();
+}
+
+void ServerConnection::count_body(std::size_t bytes) {
+    back_->request_bytes_ += bytes;
+    body_received_ += bytes;
+    awaits_continue_ = false;
+    progress_at_ = loop().now();
+}
+
 bool ServerConnection::must_pause_parsing() const {
     if (waits_to_start_) return true;
     if (input_ == Input::kBody) return false;
@@ -219,10 +240,7 @@ bool ServerConnection::handle_step(const Step& step) {
             return true;
         case Step::Kind::kBody: {
             if (back_ == nullptr || input_ != Input::kBody) return true;
-            back_->request_bytes_ += step.consumed;
-            body_received_ += step.consumed;
-            awaits_continue_ = false;
-            progress_at_ = loop().now();
+            count_body(step.consumed);
             back_->handler_->on_request_body(parser_.body());
             return true;
         }

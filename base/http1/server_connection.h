@@ -102,6 +102,7 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     void disable_body_timeouts(DisabledTimeouts disabled) override;
     void send_informational(const ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
+    uv::TcpStream* splice_sink() override;
     void finish(std::span<const Field> trailers) override;
     bool keep_receiving() override;
     void end_early(std::span<const Field> trailers) override;
@@ -272,6 +273,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     void on_closed() override;
     void on_resumed() override { make_progress(); }
     std::size_t large_read_limit() override;
+    SpliceOffer splice_offer() override;
+    void on_spliced_in(std::size_t bytes) override { front_->response_bytes_ += bytes; }
+    void on_spliced_out(std::size_t bytes) override;
 
     // These functions read and parse requests.
     void renew_limits();
@@ -286,6 +290,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     // Returns false when this input needs no more processing.
     bool handle_step(const Step& step);
 
+    void count_body(std::size_t bytes);
     void process_pending();
     void buffer_input(std::string_view input);
     bool must_pause_parsing() const;

@@ -137,6 +137,10 @@ void Http1ServerStream::write_body(std::span<const std::string_view> slices, boo
     if (!bodiless_ || tunnel_) write_slices(slices, stable);
 }
 
+uv::TcpStream* Http1ServerStream::splice_sink() {
+    return is_front_ && response_started_ && !bodiless_ && !chunked_ ? connection_ : nullptr;
+}
+
 void Http1ServerStream::finish(std::span<const Field> trailers) {
     require(response_started_ && !response_finished_, "a response ends once, after it began");
     write_end(trailers);

@@ -45,6 +45,7 @@
 #include "base/time.h"
 #include "base/timer_wheel.h"
 #include "base/uv/fair_share.h"
+#include "base/uv/splice_pipe.h"
 
 namespace outrider::uv {
 
@@ -178,6 +179,9 @@ class Loop {
     // Returns the buffer into which all streams of this loop read. Each read overwrites the previous one.
     std::span<char> read_buffer() { return {read_buffer_.get(), kReadBuffer}; }
 
+    // Lets the streams of this loop splice (TcpStream::splice_offer()). This takes two file descriptors.
+    void enable_splicing() { pipe_.open(); }
+
     TlsLoopState& tls_state();
 
     // Counts the memory and the sockets that the requests of this loop hold.
@@ -229,6 +233,13 @@ class Loop {
         std::vector<TcpStream*> streams;
         std::unique_ptr<char[]> bytes;
         std::size_t used = 0;
+    };
+
+    // libuv asks for a read's buffer in one callback, and reports in the next. This lasts from one to the
+    // other.
+    struct Splice {
+        TcpStream* sink = nullptr;
+        std::size_t bytes = 0;
     };
 
     void refresh_now();
@@ -291,6 +302,8 @@ class Loop {
     TimerWheel timers_;
     Batch batch_;
     Outbox outbox_;
+    SplicePipe pipe_;
+    Splice next_splice_;
     std::vector<TcpStream*> to_notify_;
     List<DeferredDeletable::Link> to_delete_;
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <array>
-#include <cstdlib>
 #include <cstring>
 #include <optional>
 #include <utility>
@@ -56,12 +55,11 @@ std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
 
 }  // namespace
 
-// Holds the part of a write that the kernel did not take, in one allocation with libuv's request.
+// Holds the part of a write that the kernel did not take.
 struct TcpStream::QueuedWrite {
-    uv_write_t request;
+    uv_write_t request{};
     TcpStream* stream;
-    std::size_t size;
-    char data[1];
+    std::string bytes;
 };
 
 // A connection to "localhost" tries 127.0.0.1 first and then ::1. This struct holds the second address. It
@@ -263,16 +261,28 @@ void TcpStream::poll_input(bool on) {
             auto* stream = static_cast<TcpStream*>(handle->data);
             const auto scratch = stream->loop_.read_buffer();
             buffer->base = scratch.data();
-            buffer->len = stream->receives_large_body_ ? stream->large_read_limit() : kRead;
-            if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
 
             // An empty buffer makes libuv report UV_ENOBUFS, and leave the socket until the next poll.
-            if (!stream->may_read()) buffer->len = 0;
+            buffer->len = 0;
+            if (!stream->may_read()) return;
+            buffer->len = kRead;
+            if (stream->last_read_ != ReadSize::kSmall) [[unlikely]] {
+                if (stream->plan_splice()) {
+                    buffer->len = 0;
+                } else if (stream->last_read_ == ReadSize::kLarge) {
+                    buffer->len = stream->large_read_limit();
+                }
+            }
+            if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
         },
         [](uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
             // Ignore only the UV_ENOBUFS that the empty buffer above has caused. libuv also passes an empty
             // buffer for a hang-up, which must reach the owner.
-            if (size == UV_ENOBUFS && buffer->len == 0) return;
+            if (size == UV_ENOBUFS && buffer->len == 0) {
+                auto* stream = static_cast<TcpStream*>(handle->data);
+                if (stream->loop_.next_splice_.sink != nullptr) stream->splice_input();
+                return;
+            }
 
             // After a read that fills the buffer, libuv reads the same socket again.
             const bool is_drained = size < static_cast<ssize_t>(buffer->len);
@@ -320,11 +330,13 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         // Send this stream's deferred output first, so that blocked() is accurate. After an early response,
         // the owner relies on blocked() to tell whether it may close or reuse the stream.
         if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
-        // A read of at least kRead bytes sets the flag. Only a read of less than a quarter of kRead clears
-        // it, because the last read of a large body is usually smaller than kRead.
-        stream->receives_large_body_ =
-            static_cast<std::size_t>(size) >= (stream->receives_large_body_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
+        // Only a small read ends kLarge, because the last read of a large body is usually smaller than kRead.
+        if (data.size() < kMediumReadMin) {
+            stream->last_read_ = ReadSize::kSmall;
+        } else if (stream->last_read_ != ReadSize::kLarge) {
+            stream->last_read_ = data.size() < kRead ? ReadSize::kMedium : ReadSize::kLarge;
+        }
         if (stream->tls_) {
             stream->tls_->on_bytes(data);
         } else {
@@ -396,8 +408,26 @@ void TcpStream::write_stable(std::string_view data) {
 
 void TcpStream::write_copy(std::string_view data) {
     if (data.empty() || closing_ || !has_handle_) return;
+    if (data.size() > Loop::kBatchText) [[unlikely]] {
+        // Send at once, so that only the part that the kernel does not take is copied.
+        write_stable(data);
+        loop_.flush_batch();
+        return;
+    }
     std::memcpy(reserve(data.size()), data.data(), data.size());
     commit(data.size());
+}
+
+void TcpStream::write_owned(std::string data) {
+    if (tls_ || fallback_ || closing_ || !has_handle_) {
+        write_copy(data);
+        return;
+    }
+    loop_.flush_batch();
+    if (!prepare_to_send()) return;
+    bytes_written_ += data.size();
+    queue_write(std::move(data));
+    measure_kernel_memory();
 }
 
 char* TcpStream::reserve(std::size_t size) {
@@ -457,15 +487,21 @@ void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
         defer(pieces, bytes);
         return;
     }
+    if (!prepare_to_send()) return;
+    bytes_written_ += bytes;
+    send_now(pieces, bytes);
+}
+
+bool TcpStream::prepare_to_send() {
     loop_.send_outbox();
-    if (write_error_ != 0) return;
+    if (write_error_ != 0) return false;
+    const bool has_deadline = deadline_turn_ == loop_.turn();
     if (has_deadline && deadline_ != Instant::max() && read_boot_clock() >= deadline_) {
         write_error_ = UV_ETIMEDOUT;
         loop_.notify_later(*this);
-        return;
+        return false;
     }
-    bytes_written_ += bytes;
-    send_now(pieces, bytes);
+    return true;
 }
 
 void TcpStream::defer(std::span<uv_buf_t> pieces, std::size_t bytes) {
@@ -505,29 +541,29 @@ void TcpStream::send_now(std::span<uv_buf_t> pieces, std::size_t bytes) {
 // Copies `pieces`, which total `bytes`, into libuv's write queue, except for the first `skip` bytes, which
 // were already sent.
 void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes) {
-    const std::size_t rest = bytes - skip;
-    auto* write = static_cast<QueuedWrite*>(std::malloc(offsetof(QueuedWrite, data) + rest));
-    require(write != nullptr, "memory for a kept write");
-    write->stream = this;
-    write->size = rest;
-    char* out = write->data;
+    std::string rest;
+    rest.reserve(bytes - skip);
     for (const uv_buf_t& piece : pieces) {
         if (skip >= piece.len) {
             skip -= piece.len;
             continue;
         }
-        std::memcpy(out, piece.base + skip, piece.len - skip);
-        out += piece.len - skip;
+        rest.append(piece.base + skip, piece.len - skip);
         skip = 0;
     }
+    queue_write(std::move(rest));
+}
 
-    uv_buf_t buffer = uv_buf_init(write->data, static_cast<unsigned>(rest));
+void TcpStream::queue_write(std::string bytes) {
+    auto* write = new QueuedWrite{.stream = this, .bytes = std::move(bytes)};
+    write->request.data = write;
+    uv_buf_t buffer{.base = write->bytes.data(), .len = write->bytes.size()};
     const int error = uv_write(&write->request, reinterpret_cast<uv_stream_t*>(&tcp_), &buffer, 1,
                                [](uv_write_t* request, int status) {
-                                   auto* done = reinterpret_cast<QueuedWrite*>(request);
+                                   auto* done = static_cast<QueuedWrite*>(request->data);
                                    TcpStream* stream = done->stream;
-                                   stream->set_queued(stream->queued_ - done->size);
-                                   std::free(done);
+                                   stream->set_queued(stream->queued_ - done->bytes.size());
+                                   delete done;
                                    if (stream->closing_) return;
                                    const Loop::Event event(stream->loop_);
                                    if (status < 0) {
@@ -539,10 +575,10 @@ void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::
                                    }
                                });
     if (error != 0) {
-        std::free(write);
+        delete write;
         write_error_ = error;
     } else {
-        set_queued(queued_ + rest);
+        set_queued(queued_ + buffer.len);
     }
     loop_.notify_later(*this);
 }

@@ -11,6 +11,7 @@
 //   * on_blocked() and on_drained() alternate
 //   * an accepted socket is read more than once in a turn only within its share (base/uv/fair_share.h)
 //   * queued writes and the kernel's buffers count in the loop's budget, until close()
+//   * spliced bytes are ordered, counted and queued like written ones
 //   * after secure() the owner still reads and writes plain text, but the byte counts refer to ciphertext
 #pragma once
 
@@ -119,6 +120,10 @@ class TcpStream {
 
     // Writes a copy of `data`.
     void write_copy(std::string_view data);
+
+    // Writes `data`, and queues the string itself instead of a copy. The stream is blocked until all of it is
+    // sent, so use this only for large data.
+    void write_owned(std::string data);
 
     // These two write in place. reserve() returns a buffer for `size` bytes, and commit() says how many of
     // them the caller has filled. No other write may happen on this loop between the two calls.
@@ -262,6 +267,19 @@ class TcpStream {
     // a large body.
     virtual std::size_t large_read_limit() { return kRead; }
 
+    // An owner that would only pass its next `bytes` of input to `sink` may let the kernel move them. The
+    // stream asks before each read of a large body, and may still deliver any of the bytes to on_read().
+    struct SpliceOffer {
+        TcpStream* sink = nullptr;  // null: no offer
+        std::uint64_t bytes = 0;
+    };
+    virtual SpliceOffer splice_offer() { return {}; }
+
+    // These two report a splice: first to the sink, for which the bytes count as written, and then to the
+    // source, in place of on_read(). The sink must not end any request in its call.
+    virtual void on_spliced_in(std::size_t /*bytes*/) {}
+    virtual void on_spliced_out(std::size_t /*bytes*/) {}
+
     // Returns whether the stream has time left in this turn (base/uv/fair_share.h). This reads the clock, so
     // call it only before a step that is not the turn's first.
     bool has_time_left();
@@ -306,6 +324,18 @@ class TcpStream {
     void stop_deferring();
     void send_now(std::span<uv_buf_t> pieces, std::size_t bytes);
     void queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
+    void queue_write(std::string bytes);
+
+    // Sends the outbox. Returns false if output must be dropped, after a write error or a missed deadline.
+    bool prepare_to_send();
+
+    // These serve splice_offer() (tcp_stream_splice.cc).
+    bool accepts_splice() const;
+    bool plan_splice();
+    void splice_input();
+    void splice_once();
+    void finish_splice(const SplicePipe::Transfer& moved);
+
     void set_queued(std::size_t bytes);
     void measure_kernel_memory();
     void measure_unread_input();
@@ -361,8 +391,12 @@ class TcpStream {
     bool notify_pending_ = false;
     bool write_error_notified_ = false;
 
-    // The stream carries large bodies: one read was full, and no read since was small.
-    bool receives_large_body_ = false;
+    // The size of the latest reads decides how the next input is taken. Splicing is considered unless the
+    // last read was small. kLarge also allows reads above kRead: one read was full, and no read since was
+    // small.
+    enum class ReadSize : std::uint8_t { kSmall, kMedium, kLarge };
+    static constexpr std::size_t kMediumReadMin = kRead / 4;
+    ReadSize last_read_ = ReadSize::kSmall;
 };
 
 }  // namespace outrider::uv

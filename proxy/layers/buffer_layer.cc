@@ -21,6 +21,7 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
     void on_whole_body() override { start_inner(next_); }
     void on_body_refused(bool) override { start_inner(next_); }
     void stop_waiting() override { body_.stop(); }
+    uv::TcpStream* splice_sink() override { return sink().splice_sink(); }
 
     Layer& next_;
     WholeBody body_;

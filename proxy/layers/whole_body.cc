@@ -64,7 +64,7 @@ bool WholeBody::make_room() {
 
     // If the body may wait for memory (kWait), reserve its whole expected size up front. Otherwise, partly
     // read bodies could each hold some memory while waiting for more, and block each other. A body that never
-    // waits (kRefuse) reserves only what has arrived.
+    // waits (kRefuse) needs room only for what has arrived.
     const std::size_t bytes = when_full_ == WhenFull::kWait ? expected_size() : request_->body.size();
     if (bytes <= std::max(BodyQueue::kSmallMax, reservation.bytes)) return true;
 
@@ -74,7 +74,16 @@ bool WholeBody::make_room() {
             return false;
         }
         if (!in_list()) queue.reserve_or_wait(*this, bytes);  // starts BodyQueue::kProgressTime
-        queue.resize(reservation, bytes);
+
+        // Growing the buffer step by step costs more than receiving the body. So allocate a declared length
+        // at once, as long as bodies that never arrive cannot keep others out.
+        const std::size_t whole = expected_size();
+        if (request_->head().framing == http::Framing::kLength && queue.has_ample_room(reservation, whole)) {
+            queue.resize(reservation, whole);
+            request_->body.set_capacity(whole);
+        } else {
+            queue.resize(reservation, bytes);
+        }
         return true;
     }
 

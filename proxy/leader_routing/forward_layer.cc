@@ -192,6 +192,7 @@ class ForwardLayer::ForwardedRequest final : public Relay {
         sink().on_head(head);
     }
     void on_failed(const Failed& failed) override;
+    uv::TcpStream* splice_sink() override { return sink().splice_sink(); }
     void stop_waiting() override {
         loop().cancel(leader_check_timer_);
         loop().cancel(go_ahead_deadline_);

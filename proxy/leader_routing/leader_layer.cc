@@ -215,6 +215,7 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
         sink().on_local_response(response);
     }
     void on_failed(const Failed& failed) override;
+    uv::TcpStream* splice_sink() override { return sink().splice_sink(); }
     void on_leader_change(const LeaderChange& change) override;
     void stop_waiting() override {
         loop().cancel(follower_check_timer_);

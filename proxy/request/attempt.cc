@@ -354,6 +354,10 @@ std::size_t Attempt::response_capacity() {
     return call_.sink().response_limit();
 }
 
+uv::TcpStream* Attempt::response_splice_sink() {
+    return call_.sink().splice_sink();
+}
+
 void Attempt::on_failed(const http::ClientFailure& failure) {
     // A pipelined connection has handed this request back without a response. One broken connection hands
     // back many requests at once, so they do not count as failures of the endpoint.

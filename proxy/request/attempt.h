@@ -112,6 +112,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void on_request_blocked() override;
     void on_request_drained() override;
     std::size_t response_capacity() override;
+    uv::TcpStream* response_splice_sink() override;
 
     // These implement LateAttempt.
     bool occupies_endpoint() const override { return occupies_endpoint_; }

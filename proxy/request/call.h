@@ -164,6 +164,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end() override;
     std::size_t request_limit() const override;
+    uv::TcpStream* request_splice_sink() override;
     void on_may_start() override;
     void on_next_in_line() override { prepare_to_send(SendTime::kSoon); }
     void on_probe_end(bool refusing) override;

@@ -71,8 +71,12 @@ void Call::attempt_ready() {
 
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
-        attempt_.stream().write_body({&text, 1}, /*stable=*/false);
-        body.on_text_sent();
+        if (text.size() > uv::TcpStream::kLargeRead && !body.reserve_retry_buffer(text.size())) {
+            attempt_.stream().write_owned_body(body.take_text());
+        } else {
+            attempt_.stream().write_body({&text, 1}, /*stable=*/false);
+            body.on_text_sent();
+        }
         if (attempt_.stream().queued() == 0) attempt_drained();
     }
 
@@ -184,6 +188,11 @@ std::size_t Call::request_limit() const {
     // is small.
     return attempt_.in_flight() && !request_->body.has_retry_buffer() ? attempt_.stream().request_capacity()
                                                                       : uv::TcpStream::kRead;
+}
+
+// Hooks must approve each write, so their requests are not spliced.
+uv::TcpStream* Call::request_splice_sink() {
+    return attempt_.in_flight() && !hooks_ ? attempt_.stream().splice_sink() : nullptr;
 }
 
 // ---- the response -----------------------------------------------------------------------------------------

@@ -62,6 +62,10 @@ class Exchange final : public http::RequestHandler,
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end(std::span<const http::Field> trailers) override;
     std::size_t request_capacity() override { return request_->body.read_limit(); }
+    uv::TcpStream* request_splice_sink() override {
+        return request_->observed ? nullptr : request_->body.splice_sink();
+    }
+    void on_request_spliced() override { record_upload_progress(); }
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
     void on_client_ended() override;
@@ -92,6 +96,7 @@ class Exchange final : public http::RequestHandler,
     std::size_t response_limit() const override {
         return detached() ? uv::TcpStream::kRead : client_->response_capacity();
     }
+    uv::TcpStream* splice_sink() override { return detached() ? nullptr : client_->splice_sink(); }
 
     filters::Context& context() { return request_->context; }
     // Fills the filters' context from the request's headers, its connection and its listener.
@@ -110,6 +115,7 @@ class Exchange final : public http::RequestHandler,
     std::optional<Failed> check_path();
 
     void route_request();
+    void record_upload_progress();
     void discard_upload(std::span<const http::Field> trailers);
     bool waits_to_be_sent() const;
     void arm_timeout();

@@ -44,6 +44,9 @@ class RequestBody {
         // Returns how many bytes the next read of a large body may bring.
         virtual std::size_t request_limit() const { return uv::TcpStream::kRead; }
 
+        // Returns the connection to which the reader would write the next bytes unchanged, or null.
+        virtual uv::TcpStream* request_splice_sink() { return nullptr; }
+
       protected:
         ~Reader() = default;
     };
@@ -83,6 +86,14 @@ class RequestBody {
     // Returns how many bytes the next read from the client may bring.
     std::size_t read_limit() const {
         return state_.reader != nullptr ? state_.reader->request_limit() : uv::TcpStream::kRead;
+    }
+
+    // Returns the connection to which the next bytes may be spliced. The result is null while a retry or an
+    // observer may need those bytes.
+    uv::TcpStream* splice_sink() const {
+        const bool is_needed = replayable() || state_.observer != nullptr;
+        if (is_needed || state_.discarding || state_.reader == nullptr) return nullptr;
+        return state_.reader->request_splice_sink();
     }
 
     // Sets the receiver of further bytes, or removes it with null. A new reader finds the earlier
@@ -138,6 +149,16 @@ class RequestBody {
     // Lets the retry buffer hold up to `bytes`. SIZE_MAX is for a body that a layer has buffered whole.
     void set_retry_buffer_limit(std::size_t bytes) { state_.retry_bytes_max = bytes; }
     bool has_retry_buffer() const { return state_.retry_bytes_max != 0; }
+
+    // Returns false if a retry buffer of `bytes` exceeds its limit or the budget.
+    bool reserve_retry_buffer(std::size_t bytes);
+
+    // Moves text() out to be sent upstream. No retry is possible afterwards.
+    std::string take_text() {
+        std::string text = std::move(text_);
+        discard_retry_buffer();
+        return text;
+    }
 
     // Reports that text() was sent upstream. The text stays as the retry buffer if it fits.
     void on_text_sent() {
@@ -208,9 +229,6 @@ class RequestBody {
     bool paused_for_go_ahead() const {
         return state_.awaits_go_ahead && !state_.complete && text_.size() > kBeforeGoAhead;
     }
-
-    // Returns false if a retry buffer of `bytes` exceeds its limit or the budget.
-    bool reserve_retry_buffer(std::size_t bytes);
 
     // A request's fixed cost covers a buffer of this size, so a pooled request keeps that much memory.
     static constexpr std::size_t kUncountedMax = 4096;

@@ -123,6 +123,10 @@ class ResponseSink {
     // Returns how many bytes the next read of a large response may bring.
     virtual std::size_t response_limit() const = 0;
 
+    // Returns the client's connection if the next body bytes may be spliced to it, and so bypass on_body() of
+    // this sink and of all above it. A layer that ignores the body may return the result of its own sink.
+    virtual uv::TcpStream* splice_sink() { return nullptr; }
+
   protected:
     ~ResponseSink() = default;
 };

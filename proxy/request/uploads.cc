@@ -68,11 +68,15 @@ void Exchange::begin_upload_window() {
     worker_.uploads().move_to_back(*this);
 }
 
-void Exchange::on_request_body(std::span<const std::string_view> slices) {
+void Exchange::record_upload_progress() {
     const std::uint64_t bytes_min = request_->listener->settings->min_body_rate_or_default().value *
                                     static_cast<std::uint64_t>(Uploads::kStalledAfter.count());
     if (in_list() && client_->request_bytes() - upload_.bytes >= bytes_min) begin_upload_window();
     request_->last_received = worker_.loop().now();
+}
+
+void Exchange::on_request_body(std::span<const std::string_view> slices) {
+    record_upload_progress();
     if (request_->observed) request_->body_hash.add(slices);
     request_->body.write(slices);
 }

@@ -11,7 +11,9 @@ WorkerContext::WorkerContext(unsigned index, const std::atomic<std::size_t>& res
       random_(uv::random_seed()),
       upstream_sockets_{.reserved_idle = ReservedIdle(reserved_idle_max)},
       access_log_(access_log),
-      traces_(traces) {}
+      traces_(traces) {
+    loop_.enable_splicing();
+}
 
 WorkerContext::~WorkerContext() = default;
 

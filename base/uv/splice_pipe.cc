@@ -1,0 +1,50 @@
+#include "base/uv/splice_pipe.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <utility>
+
+#include <fcntl.h>
+#include <unistd.h>
+
+namespace outrider::uv {
+
+void SplicePipe::open() {
+    // A pipe has one slot for each page of its size, and a packet from the network takes a whole slot.
+    constexpr int kWantedBytes = 256 * 1024;
+    constexpr int kUsefulBytesMin = 64 * 1024;
+
+    int ends[2];
+    if (::pipe2(ends, O_NONBLOCK | O_CLOEXEC) != 0) return;
+    read_end_ = ends[0];
+    write_end_ = ends[1];
+    ::fcntl(write_end_, F_SETPIPE_SZ, kWantedBytes);
+    if (::fcntl(write_end_, F_GETPIPE_SZ) < kUsefulBytesMin) close();
+}
+
+void SplicePipe::close() {
+    if (!is_open()) return;
+    ::close(std::exchange(read_end_, -1));
+    ::close(std::exchange(write_end_, -1));
+}
+
+SplicePipe::Transfer SplicePipe::transfer(int source, int sink, std::span<char> spill) {
+    const ssize_t taken = ::splice(source, nullptr, write_end_, nullptr, spill.size(), SPLICE_F_NONBLOCK);
+    if (taken <= 0) return {};
+    Transfer result{.taken = static_cast<std::size_t>(taken)};
+
+    const ssize_t sent = ::splice(read_end_, nullptr, sink, nullptr, result.taken, SPLICE_F_NONBLOCK);
+    if (sent < 0 && errno != EAGAIN && errno != EINTR) result.error = -errno;
+    const ssize_t left = taken - std::max<ssize_t>(sent, 0);
+    if (left == 0) return result;
+
+    // Empty the pipe even if the sink has failed.
+    if (::read(read_end_, spill.data(), static_cast<std::size_t>(left)) != left) {
+        close();
+        result.error = -EIO;
+    }
+    if (result.error == 0) result.unsent = {spill.data(), static_cast<std::size_t>(left)};
+    return result;
+}
+
+}  // namespace outrider::uv
