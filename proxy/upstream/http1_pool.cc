@@ -1,6 +1,7 @@
 #include "proxy/upstream/http1_pool.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace outrider::proxy {
 
@@ -22,6 +23,34 @@ PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
 bool allows_large_buffer(const PoolContext& context) {
     constexpr std::size_t kBufferBytes = 2 * uv::TcpStream::kNearUpstreamBuffer;
     return context.sockets.large_buffers * kBufferBytes < context.loop.budget().worker_share() / 8;
+}
+
+// Such a response costs more with a small buffer than a new connection does.
+bool got_large_response(const PooledConnection& connection) {
+    return connection.response_body_bytes() >= 64 * 1024;
+}
+
+// The idle times limit how often a buffer can change hands, so that clients do not keep taking it from each
+// other. A pinned client would lose its login with its connection.
+bool wastes_large_buffer(const PooledConnection& connection, Instant now) {
+    using namespace std::chrono_literals;
+    if (!connection.in_list() || (connection.client && connection.client->pin_id() != 0)) return false;
+    return now - connection.idle_since() >= (got_large_response(connection) ? 10s : 1s);
+}
+
+// Closes an idle connection of any cluster, so that a new connection can have its large buffer. Returns false
+// if that did not make room.
+bool reclaim_large_buffer(PoolContext& context) {
+    UpstreamSockets& sockets = context.sockets;
+    const Instant now = context.loop.now();
+    if (now < sockets.next_buffer_search) return false;
+    for (const PoolLink<PooledConnection>& link : sockets.with_large_buffer) {
+        if (!wastes_large_buffer(link.connection, now)) continue;
+        link.connection.abandon();
+        return allows_large_buffer(context);
+    }
+    sockets.next_buffer_search = now + std::chrono::milliseconds(100);
+    return false;
 }
 
 }  // namespace
@@ -68,10 +97,12 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
     const bool too_old =
         options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max;
 
-    // A small buffer costs CPU time, so its connection is replaced once the budget allows a large buffer. A
+    // A small buffer costs CPU time, so its connection is replaced once a large buffer is available. A
     // pinned client keeps its connection, because it would otherwise lose its login.
-    const bool too_small = idle->has_small_receive_buffer() && allows_large_buffer(context_) &&
-                           endpoint.may_connect() && (owner == nullptr || owner->pin_id() == 0);
+    const bool too_small =
+        idle->has_small_receive_buffer() && endpoint.may_connect() &&
+        (owner == nullptr || owner->pin_id() == 0) &&
+        (allows_large_buffer(context_) || (got_large_response(*idle) && reclaim_large_buffer(context_)));
     if (too_old || too_small) {
         // Close the old connection first, because a server with few workers might not accept the new one
         // while the old one is open.
@@ -96,9 +127,10 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
     connection->client = Ref<Downstream>(owner);
     connection->set_idle_timeout(context_.settings.idle_timeout);
     if (endpoint->local && !endpoint->address.address.is_unix()) {
-        connection->has_large_buffer = allows_large_buffer(context_);
-        if (connection->has_large_buffer) {
+        const bool needs_large_buffer = std::exchange(expects_large_response_, false);
+        if (allows_large_buffer(context_) || (needs_large_buffer && reclaim_large_buffer(context_))) {
             ++context_.sockets.large_buffers;
+            context_.sockets.with_large_buffer.push_back(connection->large_buffer_link);
         } else {
             connection->use_small_receive_buffer();
         }
@@ -241,7 +273,10 @@ void Http1Pool::on_connection_gone(http::ClientConnection& gone) {
         --unproven_;
         --connection.endpoint->http1.unproven;
     }
-    if (connection.has_large_buffer) --context_.sockets.large_buffers;
+    if (connection.large_buffer_link.in_list()) --context_.sockets.large_buffers;
+    connection.large_buffer_link.leave_list();
+    if (connection.has_small_receive_buffer() && got_large_response(connection))
+        expects_large_response_ = true;
     context_.count_closed(*connection.endpoint);
     context_.release_slot();
 }

@@ -61,6 +61,10 @@ struct UpstreamSockets {
 
     // Counts the HTTP/1.1 connections on loopback that have a large receive buffer, idle ones included.
     std::size_t large_buffers = 0;
+    List<PoolLink<PooledConnection>> with_large_buffer{};  // oldest first
+
+    // After a search of that list has found no unused buffer, the next one waits until this time.
+    Instant next_buffer_search{};
 
     // Runs after `open` has counted a new connection, and before that connection takes a file descriptor.
     std::function<void()> on_opening = [] {};
