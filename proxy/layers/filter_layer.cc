@@ -124,17 +124,17 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
         const std::string_view text = request_->body.text();
 
-        // Check that the budget has room for parsing the body. The reservation is released at once, because
-        // the parser frees its memory within this event.
+        // The parser frees its memory before handle() returns, but other workers may be parsing meanwhile.
         const std::size_t parser_bytes = settings().content() ? 0 : memory_to_read(text);
         if (!request_->reserve_bytes(parser_bytes)) {
             on_body_refused(/*too_large=*/false);
             return;
         }
 
-        request_->release_bytes(parser_bytes);
         request_->context.body = &text;
-        start_inner(layer_);
+        inner_ = layer_.handle(request_, *this);
+        request_->release_bytes(parser_bytes);
+        inner_->start();
     }
     void on_body_refused(bool too_large) override {
         stop_waiting();
@@ -171,6 +171,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         body_.stop();
     }
     void on_body_deadline() { expire(); }
+    uv::TcpStream* splice_sink() override { return sink().splice_sink(); }
 
     FilterLayer& layer_;
     WholeBody body_;
