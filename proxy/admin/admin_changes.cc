@@ -12,7 +12,7 @@ void Admin::reload(const AdminRequest& request, const Done& done) {
     const bool dry_run = query_flag(request.query, "dry_run");
     const bool allow_keys = query_parameter(request.query, "allow") == "keys";
     const ReloadRequest wanted{.dry_run = dry_run, .allow_keys = allow_keys};
-    server_.reload(wanted, [this, dry_run, done](const ReloadResult& result) {
+    server_.configuration().reload(wanted, [this, dry_run, done](const ReloadResult& result) {
         const Json members = {{"ok", result.ok},
                               {"dry_run", dry_run},
                               {"generation", result.generation},

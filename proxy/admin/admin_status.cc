@@ -303,10 +303,10 @@ Json server_json(Server& server) {
             {"connections_by_worker", server.connections_by_worker()},
             {"in_flight", server.in_flight()},
             {"config",
-             {{"file", server.config_path()},
-              {"checksum", server.file_checksum()},
+             {{"file", server.configuration().path()},
+              {"checksum", server.configuration().file_checksum()},
               {"generation", server.snapshot().generation},
-              {"rejected", server.rejected_configurations()}}},
+              {"rejected", server.configuration().rejected_configurations()}}},
             {"log_level", log_level()}};
 }
 

@@ -334,18 +334,18 @@ void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallT
 }
 
 void check_file(std::vector<Alert>& out, const Server& server) {
-    if (const auto& rejection = server.rejection()) {
+    if (const auto& rejection = server.configuration().rejection()) {
         std::vector<std::string> why = rejection->messages;
         if (why.size() > kDetailsMax) why.resize(kDetailsMax);
-        out.push_back(
-            {.id = {"config_reload_rejected"},
-             .what = "The new configuration was rejected; the previous one remains in use",
-             .action = "Fix " + server.config_path() + ", then run `outrider reload` or send SIGHUP.",
-             .details = std::move(why),
-             .since = rejection->since});
-    } else if (const std::string difference = server.file_difference(); !difference.empty()) {
+        out.push_back({.id = {"config_reload_rejected"},
+                       .what = "The new configuration was rejected; the previous one remains in use",
+                       .action = "Fix " + server.configuration().path() +
+                                 ", then run `outrider reload` or send SIGHUP.",
+                       .details = std::move(why),
+                       .since = rejection->since});
+    } else if (const std::string difference = server.configuration().file_difference(); !difference.empty()) {
         out.push_back({.id = {"config_file_not_reloaded"},
-                       .what = "The file " + server.config_path() + " " + difference,
+                       .what = "The file " + server.configuration().path() + " " + difference,
                        .action = std::string("Run `") +
                                  (server.pod().in_kubernetes ? "kubectl exec POD -c outrider -- " : "") +
                                  "outrider reload`, or restore the file. A restart uses the file as it is."});
@@ -353,7 +353,7 @@ void check_file(std::vector<Alert>& out, const Server& server) {
 }
 
 void check_restart(std::vector<Alert>& out, const Server& server) {
-    std::vector<std::string> keys = server.pending_restart();
+    std::vector<std::string> keys = server.configuration().pending_restart();
     if (const std::vector<std::string> logins = server.stores().changed_logins(); !logins.empty()) {
         keys.insert(keys.begin(), logins.begin(), logins.end());
         out.push_back(
@@ -480,7 +480,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     }
     if (server.control() != nullptr) check_cluster_ids(out, *server.control());
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
-    check_hazards(out, server.hazards());
+    check_hazards(out, server.configuration().hazards());
     if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
     if (server.snapshot().settings.tls) check_expiry(out, server.certificates(), now);
     check_file(out, server);

@@ -34,8 +34,7 @@ constexpr Duration kBudgetInterval = 250ms;
 }  // namespace
 
 Server::Server(std::string config_path, std::optional<std::string> text)
-    : config_path_(std::move(config_path)),
-      fixed_text_(std::move(text)),
+    : configuration_(*this, std::move(config_path), std::move(text)),
       drain_(loop_, {.close_inbound = [this] { close_inbound(); },
                      .close_listeners = [this] { close_listeners(); },
                      .end_streams = [this] { end_streams(); },
@@ -47,10 +46,9 @@ Server::~Server() = default;
 
 std::vector<std::string> Server::start(const std::function<std::unique_ptr<AdminInterface>()>& make_admin) {
     std::signal(SIGPIPE, SIG_IGN);
-    config::LoadResult loaded = load_local_config(local_config_);
+    config::LoadResult loaded = configuration_.load();
     std::vector<std::string> problems;
-    for (auto& d : loaded.diagnostics) {
-        if (fixed_text_) d.line = 0;  // there is no config file
+    for (const auto& d : loaded.diagnostics) {
         if (d.severity == config::Diagnostic::Severity::kError) {
             problems.push_back(config::to_string(d));
         } else {
@@ -93,13 +91,12 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     register_metrics();
     trim_memory();
     if (memory_limit()) fit_budget();
-    started_with_ = settings;
     // Each socket gets an acceptor, which keeps one more descriptor.
     descriptors_.set_aside(workers * settings.listeners.size());
 
     for (auto& worker : workers_)
         worker->start();
-    activate(make_snapshot(loaded));
+    activate(make_snapshot(std::move(*loaded.settings)));
 
     // Install the signal handlers before accepting connections, because an unhandled SIGTERM would lose the
     // accepted requests.
@@ -153,7 +150,7 @@ void Server::make_upstream_parts() {
 void Server::announce_start() const {
     for (const auto& [name, address] : listeners_.bound())
         log_info("listener {} on {}", name, address.text());
-    if (fixed_text_) {
+    if (!configuration_.has_file()) {
         for (const config::ClusterSettings& cluster : snapshot_->settings.clusters)
             log_info("forwarding to the service at {}", config::to_string(cluster.endpoints.front()));
     }
@@ -200,7 +197,7 @@ void Server::warn_of_unused_sockets() const {
 // default is taken.
 Result<void> Server::open_admin(const config::AdminSettings& settings) {
     Result<void> first = admin_->listen(settings);
-    if (first || !fixed_text_ || settings != config::AdminSettings{}) return first;
+    if (first || configuration_.has_file() || settings != config::AdminSettings{}) return first;
     const config::HostPort any_port{.host = settings.listen.host, .port = 0};
     if (auto ok = admin_->listen({.listen = any_port, .status_listen = std::nullopt}); !ok) return ok;
     log_warning("{}; commands such as `outrider top` reach this sidecar only with --admin {}", first.error(),
@@ -249,9 +246,9 @@ void Server::release_unused_clusters() {
     mark_cold_clusters();
 }
 
-std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded) {
+std::shared_ptr<const Snapshot> Server::make_snapshot(config::Settings settings) {
     if (snapshot_) old_snapshots_.push_back(snapshot_);
-    health_->configure(clusters_in_use(*loaded.settings));
+    health_->configure(clusters_in_use(settings));
     const SnapshotParts parts{
         .registry = *metrics_,
         .workers = worker_count(),
@@ -261,10 +258,10 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
         .seed = seed_,
         .previous = snapshot_.get(),
         .identity = certificates_.identity(),
-        .suspended = suspended_,
+        .suspended = configuration_.suspended(),
         .main_loop = &loop_};
-    ++generation_;
-    auto built = build_snapshot(std::move(*loaded.settings), generation_, parts);
+    const std::uint64_t generation = snapshot_ ? snapshot_->generation + 1 : 1;
+    auto built = build_snapshot(std::move(settings), generation, parts);
 
     const Snapshot* const snapshot = built.get();
     // Any worker may release the last reference, so the deleter posts the clean-up to the main thread.
@@ -276,7 +273,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
-    application_->configure(*snapshot_, /*has_file=*/!fixed_text_);
+    application_->configure(*snapshot_, configuration_.has_file());
     if (const std::string problem = pod_problem(pod_, snapshot_->settings); !problem.empty())
         log_error("{}", problem);
     for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
@@ -383,9 +380,10 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
 
 void Server::check_leaders_health() {
     if (!snapshot_) return;
-    report_leader_health(*leadership_, *snapshot_, *health_,
-                         {.has_version = !suspended_ && (!rollouts_ || rollouts_->participant().started()),
-                          .has_certificate = certificates_.valid()});
+    report_leader_health(
+        *leadership_, *snapshot_, *health_,
+        {.has_version = !configuration_.suspended() && (!rollouts_ || rollouts_->participant().started()),
+         .has_certificate = certificates_.valid()});
 }
 
 void Server::mark_cold_clusters() {
@@ -448,7 +446,7 @@ int Server::run() {
 void Server::on_signal(int signum) {
     switch (signum) {
         case SIGHUP:
-            reload({}, [](const ReloadResult&) {});
+            configuration_.reload({}, [](const ReloadResult&) {});
             break;
         case SIGUSR1:
             if (access_log_) {

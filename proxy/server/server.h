@@ -3,8 +3,8 @@
 //
 // The implementation has five files:
 //   * server.cc: startup, the switch to a snapshot, signals and the shutdown
-//   * server_reload.cc: checks and reloads of the configuration file
-//   * server_rollout.cc: the config versions that rollouts deliver
+//   * server_reload.cc: what Configuration needs from the other parts
+//   * server_rollout.cc: what Rollouts needs from the other parts
 //   * server_readiness.cc: the facts behind /ready
 //   * server_metrics.cc: the process's metrics, and the sums of the workers' reports
 #pragma once
@@ -25,7 +25,6 @@
 #include "base/uv/loop.h"
 #include "base/uv/rotation_signal.h"
 #include "base/uv/service_manager.h"
-#include "config/load.h"
 #include "control/client/endpoint_check.h"
 #include "proxy/discovery/discovery.h"
 #include "proxy/health/health_checker.h"
@@ -34,6 +33,7 @@
 #include "proxy/leadership/leadership.h"
 #include "proxy/server/admin_interface.h"
 #include "proxy/server/application_watch.h"
+#include "proxy/server/configuration.h"
 #include "proxy/server/descriptor_budget.h"
 #include "proxy/server/drain.h"
 #include "proxy/server/listener_set.h"
@@ -45,36 +45,12 @@
 #include "proxy/telemetry/access_log_writer.h"
 #include "proxy/telemetry/trace_exporter.h"
 
-namespace outrider::rollout {
-struct Version;
-}
-
 namespace outrider::proxy {
 
 class Gossip;
 class Rollouts;
 
-struct ReloadRequest {
-    bool dry_run = false;  // only check the file
-
-    // If this is true, the reload proceeds even if routes would lose their live idempotency keys.
-    bool allow_keys = false;
-
-    // Callers leave this map empty. reload() stores the results of Stores::may_hold_keys() in it, by
-    // the store's name.
-    std::map<std::string, bool> holds_keys{};
-
-    // Callers leave this empty too. reload() stores the new control.endpoints that it has checked.
-    std::vector<config::ControlEndpoint> checked_endpoints{};
-};
-
-struct ReloadResult {
-    bool ok = false;
-    std::vector<std::string> messages;  // as `validate` prints them
-    std::uint64_t generation = 0;       // in use after the call
-};
-
-class Server {
+class Server final : private Configuration::Sidecar {
   public:
     // If `text` is given, it is the configuration, and the sidecar has no file. `config_path` then only
     // appears in messages, and reloads are refused.
@@ -104,11 +80,6 @@ class Server {
 
     // --- for admin and signals
 
-    // Reads the file again, and switches to it. After any error, the old configuration stays in use. `done`
-    // runs before this function returns, unless a store must first be searched for live keys. It never runs
-    // after the shutdown.
-    void reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done);
-
     // Begins a graceful shutdown (drain.h). A second call can only widen the scope.
     void begin_drain(Drain::Scope scope = Drain::Scope::kAll);
 
@@ -131,16 +102,6 @@ class Server {
     // From now on, the server calls check_application() periodically, and logs each change of readiness.
     void watch_application() { application_->watch(); }
 
-    // Reads the file, and returns a phrase for an alert if it is unreadable or differs from the configuration
-    // in use. Otherwise the result is empty.
-    std::string file_difference() const;
-
-    // Identifies the text of the file in use, before its variables are replaced.
-    std::string file_checksum() const;
-
-    // Lists the settings that a reload has changed, and that take effect only at the next start.
-    std::vector<std::string> pending_restart() const;
-
     bool draining() const { return drain_.started(); }
 
     // These getters require a successful start(). A reload invalidates the reference from snapshot().
@@ -159,7 +120,8 @@ class Server {
     Leadership& leadership() { return *leadership_; }
     const Leadership& leadership() const { return *leadership_; }
     Gossip* gossip() const { return gossip_.get(); }  // null without [gossip]
-    const std::string& config_path() const { return config_path_; }
+    Configuration& configuration() { return configuration_; }
+    const Configuration& configuration() const { return configuration_; }
     const Pod& pod() const { return pod_; }
     Instant started_at() const { return started_at_; }
     unsigned worker_count() const { return static_cast<unsigned>(workers_.size()); }
@@ -169,19 +131,6 @@ class Server {
 
     std::vector<std::int64_t> connections_by_worker() const;
     std::int64_t in_flight() const;
-    std::uint64_t rejected_configurations() const { return rejected_; }
-
-    // Says since when reloads have been refused, and why the last one was.
-    struct Rejection {
-        WallTime since;
-        std::vector<std::string> messages;
-    };
-
-    // Returns nullopt unless the last reload was refused.
-    const std::optional<Rejection>& rejection() const { return rejection_; }
-
-    // Returns the errors of the config version in use, which an earlier release has accepted.
-    const std::vector<config::Diagnostic>& hazards() const { return hazards_; }
 
     // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
@@ -203,29 +152,20 @@ class Server {
     std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
     void release_unused_clusters();
 
-    // Reads the file into `own`, and returns its settings with the served version laid over them.
-    config::LoadResult load_local_config(config::ParsedFile& own) const;
-
-    // Runs every check of a configuration, and changes nothing. Reloads, dry runs and rollouts all use it.
-    ReloadResult check(const config::LoadResult& loaded) const;
+    // These implement Configuration::Sidecar.
+    Facts facts() const override;
+    WallTime wall() override { return loop_.wall(); }
+    const config::Settings& settings_in_use() const override { return snapshot_->settings; }
+    Result<void> check_parts(const config::Settings& next) const override;
+    void check_endpoints(const config::Settings& next, std::function<void(Result<void>)> done) override;
+    void may_hold_keys(const std::string& store, std::function<void(bool)> done) override;
+    Result<void> switch_to(config::Settings next, const config::Settings& running) override;
+    void suspend() override;
+    void on_reloaded() override;
 
     client::ClientOptions control_options(const config::Settings& settings) const;
-    // Checks the new control.endpoints in `next`, and then continues or rejects the reload.
-    void check_endpoints(const config::Settings& next, ReloadRequest request,
-                         const std::function<void(const ReloadResult&)>& done);
-    void apply_secrets();
-    void record_reload(const ReloadResult& result, config::ParsedFile own);
-    Result<void> check_parts(const config::Settings& next) const;
-
-    // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
-    ReloadResult use(config::LoadResult& loaded);
-
     Result<void> open_rollouts(const config::Settings& settings);
-
-    // Switches to a rolled-out version. Returns the errors, and nothing on success.
-    std::vector<std::string> serve_version(const rollout::Version& version);
-
-    std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
+    std::shared_ptr<const Snapshot> make_snapshot(config::Settings settings);
     // Makes `snapshot` the configuration in use, and passes it to the workers and the other parts.
     void activate(std::shared_ptr<const Snapshot> snapshot);
     // Starts the elections. With [control], it first creates the client of the control plane.
@@ -249,10 +189,6 @@ class Server {
     // Decides readiness anew, and updates the listeners' ports, the workers and the log.
     void observe_readiness();
 
-    // Returns true if a reload with the file content `text` would change a setting. What the served version
-    // overrides does not count.
-    bool would_change_settings(const std::string& text) const;
-
     void collect_budget(Samples& samples) const;
     void collect_health(Samples& samples) const;
     void register_metrics();
@@ -268,9 +204,7 @@ class Server {
     void finish(Duration span_flush_timeout);
     void close_parts(Duration span_flush_timeout);
 
-    std::string config_path_;
-    const std::optional<std::string> fixed_text_;
-    config::ParsedFile local_config_;  // as last accepted
+    Configuration configuration_;
     Pod pod_;
     uv::Loop loop_;
     uv::IdentityFiles certificates_{loop_, [this] {
@@ -302,30 +236,14 @@ class Server {
     std::shared_ptr<const Snapshot> snapshot_;
     std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are
     Instant started_at_{};
-
-    // A reload compares the settings that need a restart with these.
-    config::Settings started_with_;
-
-    std::uint64_t generation_ = 0;
     const std::uint64_t seed_ = uv::random_seed();
-    std::uint64_t rejected_ = 0;
-    std::optional<Rejection> rejection_;
-    std::vector<config::Diagnostic> hazards_;
     bool sigterm_seen_ = false;
     bool allows_lost_keys_ = false;
     mutable proxy::Readiness readiness_;
     std::optional<ApplicationWatch> application_;
     std::string logged_reason_;
-
-    // Remembers the last result of would_change_settings(), which parses the whole file.
-    mutable struct {
-        std::string text;
-        std::uint64_t generation = 0;
-        bool differs = false;
-    } compared_;
     bool finishing_ = false;       // the workers are stopping
     bool health_failing_ = false;  // see set_health_override()
-    bool suspended_ = false;       // see Snapshot::suspended
 };
 
 }  // namespace outrider::proxy

@@ -54,7 +54,7 @@ void Server::register_metrics() {
         samples.gauge("config_generation", "Generation (reload count) of the configuration in use.",
                       static_cast<double>(snapshot_->generation));
         samples.counter("config_rejected_total", "Configurations rejected during a reload.",
-                        static_cast<double>(rejected_));
+                        static_cast<double>(configuration_.rejected_configurations()));
         samples.counter("connections_shed_total",
                         "Connections closed without being served because no file descriptor was free.",
                         static_cast<double>(uv::Acceptor::shed_total()));
