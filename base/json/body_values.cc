@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/byte_scan.h"
 #include "base/bytes.h"
 #include "base/json/reader.h"
 #include "base/json/slices.h"
@@ -72,9 +73,7 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
 
     // RFC 8259 section 8.1 lets a parser ignore a byte order mark.
     if (text.starts_with("\xef\xbb\xbf")) text.remove_prefix(3);
-    // text.size() is enough capacity. The reader may parse the text again after with_plain_values(), but that
-    // function never lengthens it.
-    JsonReader reader(text.size(), kBodyDepthMax);
+    JsonReader reader(kBodyDepthMax);
     const std::string_view padded = reader.hold(trim_json(text));
     const std::optional<dom::element> root = reader.parse(padded);
     if (!root) return for_all(unreadable_value("the body is not JSON (" + reader.error() + ")"));
@@ -89,12 +88,11 @@ std::size_t memory_to_read(std::string_view body) {
     // The values are counted by the punctuation that precedes each of them. For each value, simdjson needs
     // entries in its index, and up to two words in its parsed document.
     constexpr std::size_t kBytesPerValue = 24;
-    const auto values = std::count_if(body.begin(), body.end(), [](char c) {
-        return c == ',' || c == ':' || c == '[' || c == '{' || c == '%';
-    });
+    const std::size_t values =
+        count_bytes(body, [](auto c) { return c == ',' || c == ':' || c == '[' || c == '{' || c == '%'; });
     // The text is held up to three times: as a padded copy, as unescaped strings, and, for an HTML form, as
     // the decoded payload field.
-    return 3 * body.size() + kBytesPerValue * static_cast<std::size_t>(values);
+    return 3 * body.size() + kBytesPerValue * values;
 }
 
 std::string form_decoded(std::string_view text) {

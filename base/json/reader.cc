@@ -1,5 +1,9 @@
 #include "base/json/reader.h"
 
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
 #include "base/bytes.h"
 
 namespace outrider {
@@ -21,7 +25,74 @@ std::string take_reference(std::string_view& pointer) {
     return token;
 }
 
+const char* describe_error(simdjson::error_code code) {
+    switch (code) {
+        case simdjson::EMPTY:
+            return "it is empty";
+        case simdjson::DEPTH_ERROR:
+            return "it is nested too deeply";
+        case simdjson::UTF8_ERROR:
+            return "it is not UTF-8";
+        case simdjson::NUMBER_ERROR:
+            return "a number in it is malformed";
+        case simdjson::MEMALLOC:
+            return "there was not enough memory to parse it";
+        default:
+            return "it is not a single JSON value";
+    }
+}
+
 }  // namespace
+
+struct JsonReader::Buffers {
+    dom::parser parser;
+    std::unique_ptr<char[]> text;
+    std::size_t text_capacity = 0;  // without the padding
+};
+
+std::unique_ptr<JsonReader::Buffers>& JsonReader::spare() {
+    thread_local std::unique_ptr<Buffers> buffers;
+    return buffers;
+}
+
+JsonReader::JsonReader(std::size_t depth_max) : buffers_(std::move(spare())) {
+    if (!buffers_) buffers_ = std::make_unique<Buffers>();
+    dom::parser& parser = buffers_->parser;
+    const auto code = parser.allocate(std::max(parser.capacity(), dom::MINIMAL_DOCUMENT_CAPACITY), depth_max);
+    require(code == simdjson::SUCCESS, "cannot allocate the JSON parser");
+}
+
+JsonReader::~JsonReader() {
+    if (buffers_->text_capacity <= kKeptTextMax) spare() = std::move(buffers_);
+}
+
+std::string_view JsonReader::hold(std::string_view text) {
+    if (!buffers_->text || buffers_->text_capacity < text.size()) {
+        buffers_->text = std::make_unique_for_overwrite<char[]>(text.size() + simdjson::SIMDJSON_PADDING);
+        buffers_->text_capacity = text.size();
+    }
+    char* const copy = buffers_->text.get();
+    text.copy(copy, text.size());  // may be empty, without data
+    std::memset(copy + text.size(), ' ', simdjson::SIMDJSON_PADDING);
+    return {copy, text.size()};
+}
+
+std::optional<dom::element> JsonReader::parse(std::string_view held, NonFinite non_finite) {
+    if (held.starts_with("\xef\xbb\xbf")) {
+        error_ = "it begins with a byte order mark";
+        return std::nullopt;
+    }
+    dom::parser& parser = buffers_->parser;
+    dom::element element;
+    simdjson::error_code code =
+        parser.parse(held.data(), held.size(), /*realloc_if_needed=*/false).get(element);
+    // simdjson's versions report values beyond their limits with different codes, so any error gets
+    // a second try.
+    if (code != simdjson::SUCCESS) code = parser.parse(with_plain_values(held, non_finite)).get(element);
+    if (code == simdjson::SUCCESS) return element;
+    error_ = describe_error(code);
+    return std::nullopt;
+}
 
 JsonMember child_of(const JsonMember& parent, std::string_view token) {
     if (dom::object object; parent.element.get(object) == simdjson::SUCCESS)

@@ -2,10 +2,9 @@
 // slow to compile, so include this file only where a body is parsed.
 #pragma once
 
-#include <algorithm>
 #include <array>
 #include <cstddef>
-#include <cstring>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -19,74 +18,39 @@ namespace outrider {
 
 namespace dom = simdjson::dom;
 
-// To parse a text, copy it with hold(), and pass the copy to parse(). A reader reuses its buffers.
+// To parse a text, copy it with hold(), and pass the copy to parse(). The caller limits the text's size.
+//
+// A reader needs up to 15 times the size of its text, which no memory budget counts, so it must not outlive
+// the current event. Each thread passes one set of small buffers on from reader to reader.
 class JsonReader {
   public:
-    // `bytes_max` limits the size of a text, and `depth_max` its nesting. A tiny `bytes_max` is raised to
-    // simdjson's minimum, so the caller must check the size too.
-    JsonReader(std::size_t bytes_max, std::size_t depth_max)
-        : parser_(std::max<std::size_t>(bytes_max, simdjson::SIMDJSON_PADDING)) {
-        const auto code = parser_.allocate(std::min<std::size_t>(bytes_max, kInitialCapacity), depth_max);
-        require(code == simdjson::SUCCESS, "cannot allocate the JSON parser");
-    }
+    // The buffers for a larger text are freed with their reader.
+    static constexpr std::size_t kKeptTextMax = 128 * 1024;
+
+    // `depth_max` limits the nesting of a text.
+    explicit JsonReader(std::size_t depth_max);
+    ~JsonReader();
+    JsonReader(const JsonReader&) = delete;
+    JsonReader& operator=(const JsonReader&) = delete;
 
     // Copies `text` into a buffer with the padding that simdjson needs. Returns the copy, which is valid
     // until the next hold().
-    std::string_view hold(std::string_view text) {
-        const std::size_t needed = text.size() + simdjson::SIMDJSON_PADDING;
-        if (buffer_.size() < needed) buffer_.resize(needed);
-        text.copy(buffer_.data(), text.size());  // may be empty, without data
-        std::memset(buffer_.data() + text.size(), ' ', simdjson::SIMDJSON_PADDING);
-        return {buffer_.data(), text.size()};
-    }
+    std::string_view hold(std::string_view text);
 
     // Parses all or part of the text that hold() returned. Returns nullopt if that text is not one JSON
     // value. The element is valid until the next parse().
     //
     // If the text exceeds simdjson's limits, the element has the values of with_plain_values() (slices.h).
-    std::optional<dom::element> parse(std::string_view held, NonFinite non_finite = NonFinite::kRefused) {
-        if (held.substr(0, 3) == "\xef\xbb\xbf") {
-            error_ = "it begins with a byte order mark";
-            return std::nullopt;
-        }
-        dom::element element;
-        simdjson::error_code code =
-            parser_.parse(held.data(), held.size(), /*realloc_if_needed=*/false).get(element);
-        // simdjson's versions report values beyond their limits with different codes, so any error gets
-        // a second try.
-        if (code != simdjson::SUCCESS) code = parser_.parse(with_plain_values(held, non_finite)).get(element);
-        if (code == simdjson::SUCCESS) return element;
-        error_ = describe_error(code);
-        return std::nullopt;
-    }
+    std::optional<dom::element> parse(std::string_view held, NonFinite non_finite = NonFinite::kRefused);
 
     // Says why parse() last failed, in a clause such as "it is empty".
     const std::string& error() const { return error_; }
 
   private:
-    static constexpr std::size_t kInitialCapacity = 4096;
+    struct Buffers;
+    static std::unique_ptr<Buffers>& spare();
 
-    static std::string describe_error(simdjson::error_code code) {
-        switch (code) {
-            case simdjson::EMPTY:
-                return "it is empty";
-            case simdjson::CAPACITY:
-                return "it is too large";
-            case simdjson::DEPTH_ERROR:
-                return "it is nested too deeply";
-            case simdjson::UTF8_ERROR:
-                return "it is not UTF-8";
-            case simdjson::NUMBER_ERROR:
-                return "a number in it is malformed";
-            case simdjson::MEMALLOC:
-                return "there was not enough memory to parse it";
-            default:
-                return "it is not a single JSON value";
-        }
-    }
-
-    dom::parser parser_;
-    std::string buffer_;
+    std::unique_ptr<Buffers> buffers_;
     std::string error_;
 };
 
@@ -105,10 +69,15 @@ std::array<JsonMember, N> find_members(dom::object object, std::string_view text
                                        const std::array<std::string_view, N>& names) {
     std::array<JsonMember, N> found;
     JsonSlices slices(text);
+    // Slicing reads every byte, so the members after the last match are not sliced.
+    std::size_t unsliced = 0;
+    std::string_view value;
     for (const dom::key_value_pair pair : object) {
-        const std::string_view value = slices.next();
+        ++unsliced;
         for (std::size_t i = 0; i < N; ++i) {
             if (pair.key != names[i]) continue;
+            for (; unsliced != 0; --unsliced)
+                value = slices.next();
             found[i].element = pair.value;
             found[i].text = value;
             ++found[i].count;

@@ -2,43 +2,41 @@
 
 #include <algorithm>
 
+#include "base/byte_scan.h"
 #include "base/bytes.h"
 
 namespace outrider {
 namespace {
 
-constexpr std::string_view kWhitespace = " \t\r\n";
+bool is_json_space(char c) {
+    return c == ' ' || c == '\t' || c == '\r' || c == '\n';
+}
 
 // Returns the offset just past the string that `text` begins with.
 std::size_t string_end(std::string_view text) {
-    for (std::size_t i = 1; i < text.size(); ++i) {
-        if (text[i] == '\\') {
-            ++i;
-        } else if (text[i] == '"') {
-            return i + 1;
-        }
+    // Each further round begins after a backslash and the byte that it escapes.
+    for (std::size_t at = 1;; at += 2) {
+        at = find_byte(text, [](auto c) { return c == '"' || c == '\\'; }, at);
+        if (at == text.size()) return at;
+        if (text[at] == '"') return at + 1;
     }
-    return text.size();
 }
 
 // Returns the offset just past the value that `text` begins with.
 std::size_t value_end(std::string_view text) {
     if (text.empty()) return 0;
     if (text[0] == '"') return string_end(text);
-    if (text[0] != '[' && text[0] != '{') return std::min(text.find_first_of(" \t\r\n,]}"), text.size());
-    std::size_t depth = 0;
-    for (std::size_t i = 0; i < text.size(); ++i) {
-        const char c = text[i];
-        if (c == '"') {
-            i += string_end(text.substr(i)) - 1;
-        } else if (c == '[' || c == '{') {
-            ++depth;
-        } else if (c == ']' || c == '}') {
-            --depth;
-            if (depth == 0) return i + 1;
-        }
-    }
-    return text.size();
+    if (text[0] != '[' && text[0] != '{')
+        return find_byte(text, [](auto c) { return c <= ' ' || c == ',' || c == ']' || c == '}'; });
+
+    // Setting bit 5 turns a square bracket into a brace.
+    const auto is_bracket = [](auto c) { return (c | 0x20) == '{' || (c | 0x20) == '}'; };
+    std::ptrdiff_t depth = 0;
+    const UnquotedScan scan = scan_unquoted(text, '"', is_bracket, [&](std::size_t at) {
+        depth += (text[at] | 0x20) == '{' ? 1 : -1;
+        return depth != 0;
+    });
+    return std::min(scan.stop + 1, text.size());
 }
 
 constexpr std::size_t kEscapeSize = 6;  // of "\ud83d"
@@ -103,13 +101,16 @@ std::string with_plain_values(std::string_view text, NonFinite non_finite) {
 }
 
 std::string_view trim_json(std::string_view text) {
-    const std::size_t begin = text.find_first_not_of(kWhitespace);
-    if (begin == std::string_view::npos) return {};
-    return text.substr(begin, text.find_last_not_of(kWhitespace) - begin + 1);
+    while (!text.empty() && is_json_space(text.front()))
+        text.remove_prefix(1);
+    while (!text.empty() && is_json_space(text.back()))
+        text.remove_suffix(1);
+    return text;
 }
 
 void JsonSlices::skip_to_value() {
-    rest_.remove_prefix(std::min(rest_.find_first_not_of(" \t\r\n,:"), rest_.size()));
+    while (!rest_.empty() && (is_json_space(rest_.front()) || rest_.front() == ',' || rest_.front() == ':'))
+        rest_.remove_prefix(1);
 }
 
 std::string_view JsonSlices::take() {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/byte_scan.h"
 #include "base/bytes.h"
 #include "base/http_syntax.h"
 #include "base/json/reader.h"
@@ -183,10 +184,7 @@ bool is_lines(BatchFormat format) {
 // --- admission ---------------------------------------------------------------------------------------------
 
 BatchAdmission::BatchAdmission(BatchShape shape, FormatLimits limits)
-    : shape_(std::move(shape)),
-      limits_(limits),
-      json_(std::make_unique<JsonReader>(limits.member_bytes_max.value, limits.depth_max)) {}
-BatchAdmission::~BatchAdmission() = default;
+    : shape_(std::move(shape)), limits_(limits) {}
 
 BatchAdmission::Decision BatchAdmission::decide(std::string_view body, std::string_view timestamp) {
     if (shape_.format == BatchFormat::kJsonField) return decide_field(body);
@@ -202,17 +200,18 @@ BatchAdmission::Decision BatchAdmission::decide(std::string_view body, std::stri
 
 BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {
     if (body.size() > limits_.member_bytes_max.value) return {.reason = "the body is too large for a batch"};
-    const std::string_view text = json_->hold(body);
-    const auto element = json_->parse(text);
+    JsonReader json(limits_.depth_max);
+    const std::string_view text = json.hold(body);
+    const auto element = json.parse(text);
 
     Decision decision{.fit = BatchFit::kMember};
     if (shape_.format == BatchFormat::kJsonRpc &&
         !(element && read_rpc_request(*element, text, decision.item)))
         return {.fit = BatchFit::kBypass};
-    if (!element) return {.reason = "the body cannot be part of a batch: " + json_->error()};
+    if (!element) return {.reason = "the body cannot be part of a batch: " + json.error()};
 
-    const bool breaks_line =
-        shape_.format == BatchFormat::kNdjson && text.find_first_of("\r\n") != std::string_view::npos;
+    const bool breaks_line = shape_.format == BatchFormat::kNdjson &&
+                             has_byte(text, [](auto c) { return c == '\r' || c == '\n'; });
     decision.item.text = breaks_line ? minified(text) : std::string(text);
     return decision;
 }
@@ -241,10 +240,7 @@ std::string batch_body(BatchFormat format, std::span<const BatchItem* const> ite
 // --- the response ------------------------------------------------------------------------------------------
 
 BatchSplitter::BatchSplitter(BatchShape shape, FormatLimits limits)
-    : shape_(std::move(shape)),
-      limits_(limits),
-      json_(std::make_unique<JsonReader>(limits.response_bytes_max.value, limits.depth_max)) {}
-BatchSplitter::~BatchSplitter() = default;
+    : shape_(std::move(shape)), limits_(limits) {}
 
 std::string BatchSplitter::Part::joined() const {
     std::string out;
@@ -258,18 +254,11 @@ Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* con
                                                   std::string_view response, ResponseHistory& history) {
     surplus_ = 0;
     if (response.size() > limits_.response_bytes_max.value) return Error{"the batch response is too large"};
-    switch (shape_.format) {
-        case BatchFormat::kJsonArray:
-            return split_array(json_->hold(trim_json(response)), items.size());
-        case BatchFormat::kNdjson:
-            return split_ndjson(json_->hold(response), items.size());
-        case BatchFormat::kJsonRpc:
-            return split_rpc(json_->hold(trim_json(response)), items);
-        case BatchFormat::kJsonField:
-            return split_field(json_->hold(trim_json(response)), items, history.members);
-        case BatchFormat::kLines:
-        case BatchFormat::kInflux:
-            break;
+    if (!is_lines(shape_.format)) {
+        auto json = std::make_shared<JsonReader>(limits_.depth_max);
+        Result<Parts> parts = split_json(*json, items, response, history);
+        if (parts) parts->json = std::move(json);
+        return parts;
     }
     if (response.empty()) return Parts{.parts = std::vector<Part>(items.size()), .texts = {}};
     return Error{
@@ -277,9 +266,20 @@ Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* con
         "have been stored"};
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, std::size_t items) {
-    const auto element = json_->parse(held);
-    if (!element) return Error{"the batch response cannot be read: " + json_->error()};
+Result<BatchSplitter::Parts> BatchSplitter::split_json(JsonReader& json,
+                                                       std::span<const BatchItem* const> items,
+                                                       std::string_view response, ResponseHistory& history) {
+    if (shape_.format == BatchFormat::kNdjson) return split_ndjson(json, json.hold(response), items.size());
+    const std::string_view held = json.hold(trim_json(response));
+    if (shape_.format == BatchFormat::kJsonRpc) return split_rpc(json, held, items);
+    if (shape_.format == BatchFormat::kJsonField) return split_field(json, held, items, history.members);
+    return split_array(json, held, items.size());
+}
+
+Result<BatchSplitter::Parts> BatchSplitter::split_array(JsonReader& json, std::string_view held,
+                                                        std::size_t items) {
+    const auto element = json.parse(held);
+    if (!element) return Error{"the batch response cannot be read: " + json.error()};
     dom::array array;
     if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
 
@@ -294,28 +294,29 @@ Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, s
     return parts;
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split_ndjson(std::string_view held, std::size_t items) {
+Result<BatchSplitter::Parts> BatchSplitter::split_ndjson(JsonReader& json, std::string_view held,
+                                                         std::size_t items) {
     if (!simdjson::validate_utf8(held.data(), held.size()))
         return Error{"the batch response cannot be read: it is not UTF-8"};
     if (!held.empty() && held.back() == '\n') held.remove_suffix(1);  // ends the last line
-    const auto breaks = static_cast<std::size_t>(std::count(held.begin(), held.end(), '\n'));
+    const std::size_t breaks = count_bytes(held, [](auto c) { return c == '\n'; });
     const std::size_t count = held.empty() ? 0 : breaks + 1;
     if (count != items) return wrong_count(count, items, "lines");
 
     Parts parts;
     while (parts.parts.size() < count) {
         const std::string_view line = trim_json(take_until(held, '\n'));
-        if (const auto element = json_->parse(line)) {
+        if (const auto element = json.parse(line)) {
             parts.parts.push_back(read_element(shape_.envelope, *element, line));
         } else {
             parts.parts.push_back(
-                failed_part("its line of the batch response cannot be read: " + json_->error()));
+                failed_part("its line of the batch response cannot be read: " + json.error()));
         }
     }
     return parts;
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
+Result<BatchSplitter::Parts> BatchSplitter::split_rpc(JsonReader& json, std::string_view held,
                                                       std::span<const BatchItem* const> items) {
     Parts parts;
     parts.parts.resize(items.size());
@@ -334,8 +335,8 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
     const bool none_expected =
         std::all_of(items.begin(), items.end(), [](const BatchItem* item) { return item->size == 0; });
     if (!held.empty() || !none_expected) {
-        const auto element = json_->parse(held);
-        if (!element) return Error{"the batch response cannot be read: " + json_->error()};
+        const auto element = json.parse(held);
+        if (!element) return Error{"the batch response cannot be read: " + json.error()};
         if (dom::array array; element->get(array) == simdjson::SUCCESS) {
             JsonSlices slices(held);
             for (const dom::element child : array)

@@ -61,8 +61,7 @@
 //     response with its id, or several (none can be trusted).
 //   * no member: any other json-rpc response with an unknown id (the string "1" is not 1), no id, or two ids.
 //
-// BatchAdmission and BatchSplitter reuse their buffers, which at worst take about 15 times
-// response_bytes_max. Neither class is thread-safe.
+// BatchAdmission and BatchSplitter keep no buffers between calls. Neither class is thread-safe.
 //
 // This code is pure: it reads no clock and touches no socket.
 #pragma once
@@ -134,7 +133,6 @@ struct BatchItem {
 class BatchAdmission {
   public:
     explicit BatchAdmission(BatchShape shape, FormatLimits limits = {});
-    ~BatchAdmission();
 
     enum class BatchFit : std::uint8_t {
         kMember,   // may join a call
@@ -166,7 +164,6 @@ class BatchAdmission {
 
     BatchShape shape_;
     FormatLimits limits_;
-    std::unique_ptr<JsonReader> json_;
 };
 
 // Returns the body of the call for these members, in their order. There must be at least one.
@@ -176,7 +173,6 @@ std::string batch_body(BatchFormat format, std::span<const BatchItem* const> ite
 class BatchSplitter {
   public:
     explicit BatchSplitter(BatchShape shape, FormatLimits limits = {});
-    ~BatchSplitter();
 
     // The response for one member.
     struct Part {
@@ -187,7 +183,7 @@ class BatchSplitter {
         int status = 0;
 
         // Holds the body in up to four pieces. The body is JSON, unless all pieces are empty. The views are
-        // valid until the next split(), and only while the splitter, the items and the Parts exist.
+        // valid while the items and the Parts exist.
         std::array<std::string_view, 4> body{};
 
         // Lists additional headers for this member.
@@ -197,9 +193,11 @@ class BatchSplitter {
         std::string joined() const;
     };
 
+    // Holds the parsed response, so it must not outlive the current event.
     struct Parts {
-        std::vector<Part> parts;       // in item order
-        std::list<std::string> texts;  // some bodies point into these
+        std::vector<Part> parts;             // in item order
+        std::list<std::string> texts;        // some bodies point into these
+        std::shared_ptr<JsonReader> json{};  // others into this
     };
 
     // Splits the body of a 2xx response to batch_body(format, items) into one Part for each item. An error
@@ -215,16 +213,18 @@ class BatchSplitter {
     std::ptrdiff_t surplus() const { return surplus_; }
 
   private:
-    // In these functions, `held` is the response as json_ holds it.
-    Result<Parts> split_array(std::string_view held, std::size_t items);
-    Result<Parts> split_ndjson(std::string_view held, std::size_t items);
-    Result<Parts> split_rpc(std::string_view held, std::span<const BatchItem* const> items);
-    Result<Parts> split_field(std::string_view held, std::span<const BatchItem* const> items,
-                              CommonHashes& members);
+    Result<Parts> split_json(JsonReader& json, std::span<const BatchItem* const> items,
+                             std::string_view response, ResponseHistory& history);
+
+    // In these functions, `held` is the response as `json` holds it.
+    Result<Parts> split_array(JsonReader& json, std::string_view held, std::size_t items);
+    Result<Parts> split_ndjson(JsonReader& json, std::string_view held, std::size_t items);
+    Result<Parts> split_rpc(JsonReader& json, std::string_view held, std::span<const BatchItem* const> items);
+    Result<Parts> split_field(JsonReader& json, std::string_view held,
+                              std::span<const BatchItem* const> items, CommonHashes& members);
 
     BatchShape shape_;
     FormatLimits limits_;
-    std::unique_ptr<JsonReader> json_;
     std::ptrdiff_t surplus_ = 0;
 };
 

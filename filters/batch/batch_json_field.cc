@@ -286,9 +286,11 @@ BatchSplitter::Parts split_bare_array(std::span<const FieldResult> results,
 
 BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
     Decision decision{.fit = BatchFit::kBypass};
-    const std::string_view held = json_->hold(body);
+    if (body.size() > limits_.member_bytes_max.value) return decision;
+    JsonReader json(limits_.depth_max);
+    const std::string_view held = json.hold(body);
     const std::string_view text = trim_json(held);
-    const auto root = text.empty() ? std::nullopt : json_->parse(text);
+    const auto root = text.empty() ? std::nullopt : json.parse(text);
     dom::object object;
     if (!root || root->get(object) != simdjson::SUCCESS) return decision;
 
@@ -320,11 +322,11 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
             .rest = rest_of(object, text, items.text)};
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
+Result<BatchSplitter::Parts> BatchSplitter::split_field(JsonReader& json, std::string_view held,
                                                         std::span<const BatchItem* const> items,
                                                         CommonHashes& members) {
-    const auto root = json_->parse(held, NonFinite::kAccepted);
-    if (!root) return Error{"the batch response cannot be read: " + json_->error()};
+    const auto root = json.parse(held, NonFinite::kAccepted);
+    if (!root) return Error{"the batch response cannot be read: " + json.error()};
     const JsonMember found = member_at({.element = *root, .text = held, .count = 1}, shape_.results);
     const bool is_bare = shape_.results.empty();
     dom::object object;

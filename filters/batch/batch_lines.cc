@@ -1,68 +1,78 @@
 #include "filters/batch/batch_lines.h"
 
 #include <algorithm>
+#include <cstring>
 
+#include "base/byte_scan.h"
 #include "base/bytes.h"
 #include "base/json/body_values.h"
 
 namespace outrider::filters {
 namespace {
 
-bool is_binary_byte(char c) {
-    return static_cast<unsigned char>(c) < 0x20 && c != '\t' && c != '\r' && c != '\n';
-}
-
 // Returns true if the body ends inside a quoted string, or with an incomplete backslash escape.
 bool ends_open(std::string_view body) {
     if (body.ends_with('\n')) body.remove_suffix(1);
     if (body.ends_with('\r')) body.remove_suffix(1);
-    bool quoted = false;
-    for (std::size_t i = 0; i < body.size(); ++i) {
-        if (body[i] == '"') quoted = !quoted;
-        if (body[i] == '\\') {
-            ++i;  // skips the escaped byte
-            if (i == body.size()) return true;
-        }
-    }
-    return quoted;
+    if (body.find('\\') == std::string_view::npos)
+        return count_bytes(body, [](auto c) { return c == '"'; }) % 2 == 1;
+
+    const std::size_t last_backslashes = body.size() - (body.find_last_not_of('\\') + 1);
+    // The body has no zero byte, so the scan only follows its strings.
+    const auto is_zero = [](auto c) { return c == 0; };
+    return last_backslashes % 2 == 1 ||
+           scan_unquoted(body, '"', is_zero, [](std::size_t) { return true; }).ends_in_string;
+}
+
+// Returns the last byte that is neither a space nor a control character, or 0.
+char last_visible(std::string_view text) {
+    while (!text.empty() && static_cast<unsigned char>(text.back()) <= ' ')
+        text.remove_suffix(1);
+    return text.empty() ? '\0' : text.back();
 }
 
 // Returns true if the body seems to end an SQL statement. ClickHouse stops reading `VALUES` at a semicolon
 // and responds with 200, so the rows of any request appended after this body would be lost silently.
 bool ends_statement(std::string_view body) {
-    char last = 0;
-    for (const char c : body) {
-        if (c == ';' && last == ')') return true;
-        if (static_cast<unsigned char>(c) > ' ') last = c;
+    if (last_visible(body) == ';') return true;
+    // Rows may have many semicolons or many parentheses, but rarely both.
+    if (body.find(';') == std::string_view::npos) return false;
+    for (std::size_t at = body.find(')'); at != std::string_view::npos; at = body.find(')', at)) {
+        at = find_byte(body, [](auto c) { return c > ' '; }, at + 1);
+        if (body.substr(at).starts_with(';')) return true;
     }
-    return last == ';';
+    return false;
 }
 
 // Returns true if a reader of JSON or SQL would still be inside a string, a bracket or a comment at the end
 // of the body, or would find a closing bracket too many.
 bool ends_inside_value(std::string_view body) {
-    char quote = 0;
-    std::size_t depth = 0;
-    for (std::size_t i = 0; i < body.size(); ++i) {
-        const char c = body[i];
-        if (c == '\\') {
-            ++i;  // skips the escaped byte
-        } else if (quote != 0) {
-            if (c == quote) quote = 0;
-        } else if (c == '"' || c == '\'') {
-            quote = c;
-        } else if (c == '(' || c == '[' || c == '{') {
-            ++depth;
-        } else if (c == ')' || c == ']' || c == '}') {
-            if (depth == 0) return true;
-            --depth;
-        } else if (c == '/' && body.substr(i).starts_with("/*")) {
-            i = body.find("*/", i + 2);
-            if (i == std::string_view::npos) return true;
-            ++i;
+    std::ptrdiff_t depth = 0;
+    // A scan skips the strings in one kind of quote, and stops at the other kind or at a comment.
+    for (unsigned char quote = '"';;) {
+        const unsigned char other = quote == '"' ? '\'' : '"';
+        // Setting bit 0 makes both parentheses equal, and setting bit 5 turns a square bracket into a brace.
+        const auto matters = [other](auto c) {
+            return (c | 1) == ')' || (c | 0x20) == '{' || (c | 0x20) == '}' || c == '/' || c == other;
+        };
+        const UnquotedScan scan = scan_unquoted(body, quote, matters, [&](std::size_t at) {
+            const char c = body[at];
+            if (c == '/') return !body.substr(at).starts_with("/*");
+            if (c == '"' || c == '\'') return false;
+            depth += c == '(' || (c | 0x20) == '{' ? 1 : -1;
+            return depth >= 0;
+        });
+        if (scan.stop == body.size() || depth < 0) return scan.ends_in_string || depth != 0;
+
+        body.remove_prefix(scan.stop);
+        if (body.front() == '/') {
+            const std::size_t end = body.find("*/", 2);
+            if (end == std::string_view::npos) return true;
+            body.remove_prefix(end + 2);
+        } else {
+            quote = other;
         }
     }
-    return quote != 0 || depth != 0;
 }
 
 // Returns true if a reader of CSV could still be inside a field in `quote` at the end of the body. In CSV, a
@@ -70,17 +80,15 @@ bool ends_inside_value(std::string_view body) {
 // field may start after any of the usual ones, even if another reader is inside a field there.
 bool ends_inside_field(std::string_view body, char quote) {
     constexpr std::string_view kBeforeField = ",;|\t\r\n";
-    bool inside = false;
-    for (std::size_t at = body.find(quote); at != std::string_view::npos;) {
-        const std::size_t end = std::min(body.find_first_not_of(quote, at), body.size());
-        if ((end - at) % 2 == 1) {
-            const std::size_t before = body.substr(0, at).find_last_not_of(' ');
-            inside =
-                before == std::string_view::npos || kBeforeField.find(body[before]) != std::string_view::npos;
-        }
-        at = body.find(quote, end);
+    // The last run with an odd number of quotes decides.
+    while (const void* const last = ::memrchr(body.data(), quote, body.size())) {
+        const auto end = static_cast<std::size_t>(static_cast<const char*>(last) - body.data()) + 1;
+        body = body.substr(0, body.find_last_not_of(quote, end - 1) + 1);
+        if ((end - body.size()) % 2 == 0) continue;
+        const std::size_t before = body.find_last_not_of(' ');
+        return before == std::string_view::npos || kBeforeField.find(body[before]) != std::string_view::npos;
     }
-    return inside;
+    return false;
 }
 
 // Returns true if the body is an SQL statement rather than rows. ClickHouse accepts an INSERT in the body,
@@ -97,18 +105,27 @@ bool begins_statement(std::string_view body) {
     constexpr std::string_view kKeywords[] = {"ALTER",  "CREATE",   "DELETE", "DROP",   "GRANT",
                                               "INSERT", "OPTIMIZE", "RENAME", "SELECT", "SET",
                                               "SYSTEM", "TRUNCATE", "UPDATE", "WITH"};
-    const std::string_view word = body.substr(0, body.find_first_of(" \t\r\n/-"));
+    const auto ends_word = [](auto c) {
+        return c == ' ' || c == '\t' || c == '\r' || c == '\n' || c == '/' || c == '-';
+    };
+    const std::string_view word = body.substr(0, find_byte(body, ends_word));
     return std::ranges::any_of(kKeywords, [&](std::string_view keyword) { return iequals(word, keyword); });
 }
 
-// Returns the number of lines that are not blank, or 0 if neither `lines` nor `influx` can join the body.
-std::size_t count_text_lines(std::string_view body) {
-    if (body.starts_with("\xef\xbb\xbf") || std::any_of(body.begin(), body.end(), is_binary_byte)) return 0;
-    if (ends_open(body) || ends_statement(body)) return 0;
+// Returns false if neither `lines` nor `influx` can join the body.
+bool is_joinable_text(std::string_view body) {
+    const auto is_binary = [](auto c) { return c < 0x20 && c != '\t' && c != '\r' && c != '\n'; };
+    return !body.empty() && !body.starts_with("\xef\xbb\xbf") && !has_byte(body, is_binary) &&
+           !ends_open(body) && !ends_statement(body);
+}
 
+// Returns the number of lines that are not blank. The body has no control characters other than whitespace.
+std::size_t count_text_lines(std::string_view body) {
     std::size_t lines = 0;
-    while (!body.empty())
-        lines += take_until(body, '\n').find_first_not_of(" \t\r") != std::string_view::npos ? 1 : 0;
+    while (!body.empty()) {
+        const auto is_visible = [](unsigned char c) { return c > ' '; };
+        lines += std::ranges::any_of(take_until(body, '\n'), is_visible) ? 1U : 0U;
+    }
     return lines;
 }
 
@@ -117,12 +134,15 @@ std::size_t count_text_lines(std::string_view body) {
 // false if a quotation mark breaks these rules, because servers disagree on how to read such a line.
 bool skip_section(std::string_view& line, bool has_strings) {
     bool quoted = false;
-    bool at_value = false;
-    while (!line.empty() && (quoted || line.front() != ' ')) {
+    for (;;) {
+        const std::size_t at = find_byte(line, [](auto c) { return c == ' ' || c == '"' || c == '\\'; });
+        const bool at_value = at != 0 && line[at - 1] == '=';
+        line.remove_prefix(at);
+        if (line.empty() || (line.front() == ' ' && !quoted)) break;
+
         const char c = line.front();
         if (c == '"' && !quoted && !(has_strings && at_value)) return false;
         if (c == '"') quoted = !quoted;
-        at_value = c == '=';
         line.remove_prefix(c == '\\' && line.size() > 1 ? 2 : 1);
     }
     line.remove_prefix(std::min(line.find_first_not_of(' '), line.size()));
@@ -135,24 +155,26 @@ enum class PointTime : std::uint8_t { kGiven, kMissing, kUnclear };
 PointTime time_of_point(std::string_view line) {
     if (line.front() == '#' || line.back() == '\\' || line.back() == '\r') return PointTime::kUnclear;
     if (!skip_section(line, /*has_strings=*/false)) return PointTime::kUnclear;
-    if (line.find('=') == std::string_view::npos) return PointTime::kUnclear;
+    if (!has_byte(line, [](auto c) { return c == '='; })) return PointTime::kUnclear;
     if (!skip_section(line, /*has_strings=*/true)) return PointTime::kUnclear;
 
     if (line.empty()) return PointTime::kMissing;
     if (line.starts_with('-')) line.remove_prefix(1);
-    return !line.empty() && std::ranges::all_of(line, ascii_digit) ? PointTime::kGiven : PointTime::kUnclear;
+    const bool is_number = !line.empty() && !has_byte(line, [](auto c) { return c < '0' || c > '9'; });
+    return is_number ? PointTime::kGiven : PointTime::kUnclear;
 }
 
 }  // namespace
 
 std::size_t joinable_lines(std::string_view body) {
+    if (!is_joinable_text(body)) return 0;
     const bool may_swallow = begins_statement(body) || ends_inside_value(body) ||
                              ends_inside_field(body, '"') || ends_inside_field(body, '\'');
     return may_swallow ? 0 : count_text_lines(body);
 }
 
 JoinablePoints joinable_points(std::string_view body, std::string_view timestamp) {
-    if (count_text_lines(body) == 0) return {};
+    if (!is_joinable_text(body)) return {};
 
     JoinablePoints points;
     std::size_t copied = 0;

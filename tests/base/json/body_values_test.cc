@@ -42,6 +42,14 @@ TEST(BodyValues, OddValuesElsewhereDoNotHideTheKey) {
     EXPECT_EQ(at("/id", {"\xef\xbb\xbf{\"id\":1}"}), found("1"));
 }
 
+TEST(BodyValues, AKeyIsFoundBehindValuesOfAnyLength) {
+    for (std::size_t length = 0; length < 140; ++length) {
+        const std::string text = '"' + std::string(length, 'x') + R"(\\\"]}\\")";
+        const std::string body = "{\"a\":" + text + ",\"b\":[{" + text + ":[]}," + text + "],\"id\":1.50}";
+        EXPECT_EQ(at("/id", {body}), found("1.50")) << body;
+    }
+}
+
 TEST(BodyValues, AnAmbiguousValueIsMalformed) {
     for (const char* body :
          {R"({"a": {"id": 1, "id": 2}})", R"({"a": {"id": 1, "i\u0064": 2}})", R"({"a": {"id": 1}, "a": {}})",

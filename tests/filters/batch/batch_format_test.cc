@@ -1,5 +1,6 @@
 #include "filters/batch/batch_format.h"
 
+#include <list>
 #include <optional>
 #include <string>
 #include <vector>
@@ -10,6 +11,7 @@
 #include "base/json/slices.h"
 #include "base/random.h"
 #include "tests/base/draw.h"
+#include "tests/base/resource_cap.h"
 
 namespace outrider::filters::batch_format_test {
 namespace {
@@ -237,6 +239,29 @@ TEST(BatchSplitter, MismatchedArrayFailsTheCall) {
     EXPECT_TRUE(small.split(call.pointers, "[100,20]", call.history).ok());
     EXPECT_THAT(small.split(call.pointers, "[100,200]", call.history).error().message,
                 HasSubstr("too large"));
+}
+
+TEST(BatchSplitter, RoutesKeepNoMemoryFromLargeBodies) {
+    const std::string value = '"' + std::string(1'000'000, 'x') + '"';
+    const ResourceCap cap(/*mebibytes=*/64);
+    std::list<BatchAdmission> admissions;
+    std::list<BatchSplitter> splitters;
+    for (int route = 0; route < 16; ++route) {
+        const BatchItem item = admissions.emplace_back(BatchShape{kArray}).decide(value).item;
+        ResponseHistory history;
+        const auto parts =
+            splitters.emplace_back(BatchShape{kArray}).split(std::vector{&item}, '[' + value + ']', history);
+        ASSERT_TRUE(parts.ok() && parts->parts.at(0).joined() == value) << route;
+    }
+}
+
+// Delivering a part can start the client's next request, which is parsed before the other parts are read.
+TEST(BatchSplitter, PartsStayValidWhileOtherBodiesAreParsed) {
+    Call call(kArray, {"1", "2"});
+    const auto parts = call.split("[10,20]");
+    EXPECT_EQ(BatchAdmission({kArray}).decide("[77,77]").fit, BatchFit::kMember);
+    EXPECT_THAT(call.parts("[30,40]"), ElementsAre("200 30", "200 40"));
+    EXPECT_EQ(parts->parts.at(1).joined(), "20");
 }
 
 TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOne) {

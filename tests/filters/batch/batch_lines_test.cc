@@ -1,5 +1,6 @@
 #include "filters/batch/batch_lines.h"
 
+#include <string>
 #include <string_view>
 #include <utility>
 
@@ -47,6 +48,29 @@ TEST(JoinableLines, BodyThatAnyReaderFindsUnfinishedIsSentAlone) {
          {R"x({"a":"it's 5\" (or {so","b":""})x", R"([1,"a, 'b'"])", R"(1,"say ""hi""",'a''b')",
           "(1,'a(') /* it's */", R"(load{path="/*"} 1)"})
         EXPECT_EQ(joinable_lines(body), 1u) << body;
+}
+
+// The body is scanned in blocks, so each case is tried at every position in a block.
+TEST(JoinableLines, TheLengthOfEarlierLinesDoesNotMatter) {
+    const Row rows[] = {
+        {R"({"a":"b\"c\\","d":"it's ("})", 2},
+        {R"((1,'a"b'),(2,"c'd") /* ' ( */ (3,'\''))", 2},
+        {"(1),(2) a;b \t\r\n \n;c", 3},
+        {"(1) \n ; a", 0},
+        {"a\\\\\\", 0},
+        {R"(a\\")", 0},
+        {"(1,'a') /* a */ ]", 0},
+        {"(1,'a') /* a */ \"b\" 'c", 0},
+        {"a\x01", 0},
+    };
+    for (std::size_t length = 1; length < 140; ++length) {
+        for (const auto& [body, lines] : rows)
+            ASSERT_EQ(joinable_lines(std::string(length, 'x') + "\n" + std::string(body)), lines) << body;
+        const std::string series(length, 'm');
+        ASSERT_EQ(joinable_points(series + R"(,t=a\ b s="c \" d",v=1 1700000000000000001)", "").count, 1U);
+        ASSERT_EQ(joinable_points(series + R"( s\="a" 1700000000000000001)", "").count, 0U);
+        ASSERT_EQ(joinable_points("m v=1 " + std::string(length, '1') + "x1", "").count, 0U);
+    }
 }
 
 TEST(JoinableLines, AStatementIsSentAlone) {
