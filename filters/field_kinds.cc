@@ -1,14 +1,12 @@
 #include "filters/field_kinds.h"
 
 #include <algorithm>
-#include <array>
 #include <optional>
-
-#include <xxhash.h>
 
 #include "base/bytes.h"
 #include "base/http/message.h"
 #include "config/text/credentials.h"
+#include "filters/name_cache.h"
 
 namespace outrider::filters {
 namespace {
@@ -74,15 +72,6 @@ FieldKind look_up_field(std::string_view name) {
     return config::names_account(name) ? FieldKind::kAccount : FieldKind::kContent;
 }
 
-// A cache entry. It holds the whole name, so that a hash collision cannot cause a credential to be classified
-// as another header.
-struct CachedField {
-    static constexpr std::size_t kNameMax = 46;
-    std::array<char, kNameMax> name{};
-    std::uint8_t size = 0;
-    FieldKind kind = FieldKind::kContent;
-};
-
 std::string_view without_quotes(std::string_view text) {
     const bool quoted = text.size() >= 2 && text.front() == '"' && text.back() == '"';
     return quoted ? text.substr(1, text.size() - 2) : text;
@@ -131,22 +120,7 @@ bool is_spiffe_uri(const ClientCertPair& pair) {
 }  // namespace
 
 FieldKind field_kind(std::string_view name) {
-    if (name.size() > CachedField::kNameMax) return look_up_field(name);
-
-    constexpr std::size_t kBuckets = 64;
-    constexpr std::size_t kEntriesPerBucket = 4;
-    thread_local std::array<std::array<CachedField, kEntriesPerBucket>, kBuckets> buckets{};
-    auto& bucket = buckets[XXH3_64bits(name.data(), name.size()) % buckets.size()];
-    for (const CachedField& known : bucket) {
-        if (name == std::string_view(known.name.data(), known.size)) return known.kind;
-    }
-
-    // The new entry evicts the oldest one of its bucket.
-    std::shift_right(bucket.begin(), bucket.end(), 1);
-    CachedField& newest = bucket.front();
-    newest = {.size = static_cast<std::uint8_t>(name.size()), .kind = look_up_field(name)};
-    name.copy(newest.name.data(), name.size());
-    return newest.kind;
+    return cached_by_name<look_up_field>(name);
 }
 
 bool is_for_every_client(std::string_view field_name) {

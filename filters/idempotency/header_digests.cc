@@ -3,13 +3,15 @@
 #include <algorithm>
 #include <optional>
 #include <span>
+#include <utility>
 #include <vector>
 
 #include "base/bytes.h"
 #include "base/contains.h"
-#include "base/function_ref.h"
+#include "base/hex.h"
 #include "config/text/credentials.h"
 #include "filters/field_kinds.h"
+#include "filters/name_cache.h"
 #include "filters/selector.h"
 
 namespace outrider::filters {
@@ -66,12 +68,13 @@ bool has_credential(const Context& context) {
 
 // Returns false for the headers that concern one hop, trace a request, or are compared in another digest. The
 // route's rules for headers are not considered, so that a reload that changes them keeps all replays.
-bool is_remaining_field(const Context& context, const http::FieldRef& field, FieldKind kind) {
+bool is_remaining_field(const Context& context, const http::FieldRef& field) {
     using enum http::FieldId;
     if (field.id != kOther && field.id != kAccept && field.id != kDate) return false;
+    const std::string_view name = context.request->name(field);
+    const FieldKind kind = field_kind(name);
     if (kind == FieldKind::kAddress || kind == FieldKind::kNote || kind == FieldKind::kTrace) return false;
 
-    const std::string_view name = context.request->name(field);
     // Each replica of a caller has another certificate.
     if (kind == FieldKind::kCredential &&
         (context.idempotency_settings()->compares_credentials() || iequals(name, kClientCertHeader)))
@@ -79,63 +82,109 @@ bool is_remaining_field(const Context& context, const http::FieldRef& field, Fie
     return is_compared(context, field, kind) && !context.idempotency_settings()->ignores(name);
 }
 
-// Calls `visit` with a line "name: value" for each header that IdempotencyKey::headers covers. `of_sender`
-// says whether the header may identify the caller.
-void for_each_remaining_field(const Context& context,
-                              FunctionRef<void(std::string line, bool of_sender)> visit) {
-    std::optional<bool> is_anonymous;
-    for (const http::FieldRef& field : context.edits.received_fields()) {
-        const std::string_view name = context.request->name(field);
-        if (!is_remaining_field(context, field, field_kind(name))) continue;
+enum class HeaderRole : std::uint8_t {
+    kNone,  // no digest covers it
+    kCorrectable,
+    // A signature identifies the caller only in a request without credentials.
+    kSignature,
+    kSender,
+};
 
-        std::string line = to_lower(name);
-        bool of_sender = false;
-        if (!kCorrectableHeaders.has(line)) {
-            if (kAttemptHeaders.has(line)) continue;
-            const bool is_signature = config::varies_per_request(line);
-            if (is_signature && !is_anonymous) is_anonymous = !has_credential(context);
-            of_sender = !is_signature || *is_anonymous;
-        }
-        line.append(": ").append(context.request->value(field));
-        visit(std::move(line), of_sender);
-    }
+HeaderRole look_up_role(std::string_view name) {
+    const std::string lower_name = to_lower(name);
+    if (kCorrectableHeaders.has(lower_name)) return HeaderRole::kCorrectable;
+    if (kAttemptHeaders.has(lower_name)) return HeaderRole::kNone;
+    return config::varies_per_request(lower_name) ? HeaderRole::kSignature : HeaderRole::kSender;
 }
 
-// The key's id is part of the input, so that equal headers under two keys have unrelated digests.
-std::string_view digest_of_lines(const Context& context, const IdempotencyKey& key,
-                                 std::vector<std::string> lines, std::size_t digits) {
-    const std::string hex =
-        idempotency::key_digest({}, key.digest.raw(), sorted_lines(std::move(lines))).hex();
-    return context.arena->copy(std::string_view(hex).substr(0, digits));
+// A header that IdempotencyKey::headers covers.
+struct RemainingField {
+    std::string_view name;
+    std::string_view value;
+    std::size_t position = 0;
+    bool of_sender = false;  // may identify the caller
+};
+
+std::vector<RemainingField> remaining_fields(const Context& context) {
+    std::vector<RemainingField> fields;
+    std::optional<bool> is_anonymous;
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (!is_remaining_field(context, field)) continue;
+        const std::string_view name = context.request->name(field);
+        const HeaderRole role = cached_by_name<look_up_role>(name);
+        if (role == HeaderRole::kNone) continue;
+
+        if (role == HeaderRole::kSignature && !is_anonymous) is_anonymous = !has_credential(context);
+        fields.reserve(context.edits.received_fields().size());
+        fields.push_back(
+            {.name = name,
+             .value = context.request->value(field),
+             .position = fields.size(),
+             .of_sender = role == HeaderRole::kSender || (role == HeaderRole::kSignature && *is_anonymous)});
+    }
+    return fields;
+}
+
+// Sorts by the names in lower case. The lines of a repeated header keep their order.
+bool sorts_before(const RemainingField& a, const RemainingField& b) {
+    for (std::size_t i = 0; i < std::min(a.name.size(), b.name.size()); ++i) {
+        if (ascii_lower(a.name[i]) != ascii_lower(b.name[i]))
+            return ascii_lower(a.name[i]) < ascii_lower(b.name[i]);
+    }
+    return std::pair(a.name.size(), a.position) < std::pair(b.name.size(), b.position);
+}
+
+// Hashes a line "name: value" for each field. The key's id is part of the input, so that equal headers under
+// two keys have unrelated digests.
+std::string_view digest_of_fields(const Context& context, const IdempotencyKey& key,
+                                  std::span<const RemainingField> fields, std::size_t digits) {
+    char* const hex = context.arena->take(digits);
+    std::size_t size = 0;
+    for (const RemainingField& field : fields)
+        size += field.name.size() + field.value.size() + std::string_view(": \n").size();
+
+    const Arena::Scratch scratch(*context.arena);
+    char* const lines = context.arena->take(size);
+    char* end = lines;
+    for (const RemainingField& field : fields) {
+        end = std::ranges::transform(field.name, end, [](char c) { return ascii_lower(c); }).out;
+        end = std::copy_n(": ", 2, end);
+        end = std::copy(field.value.begin(), field.value.end(), end);
+        end = std::copy_n("\n", 1, end);
+    }
+
+    // The last line has no line break.
+    const auto digest = idempotency::key_digest({}, key.digest.raw(), {lines, size == 0 ? 0 : size - 1});
+    for (std::size_t i = 0; i < digits; i += 2) {
+        hex[i] = kHexLower[digest.bytes[i / 2] >> 4];
+        hex[i + 1] = kHexLower[digest.bytes[i / 2] & 15];
+    }
+    return {hex, digits};
 }
 
 }  // namespace
 
 void add_header_digests(const Context& context, IdempotencyKey& key) {
-    const bool compares_sender = context.idempotency_settings()->compares_credentials() &&
-                                 !idempotency::contains_random_uuid(key.text);
-    std::vector<std::string> all;
-    std::vector<std::string> sender;
-    for_each_remaining_field(context, [&](std::string line, bool of_sender) {
-        if (compares_sender && of_sender) sender.push_back(line);
-        all.push_back(std::move(line));
-    });
+    std::vector<RemainingField> fields = remaining_fields(context);
+    std::ranges::sort(fields, sorts_before);
+    key.headers = digest_of_fields(context, key, fields, kHeadersDigits);
 
-    key.headers = digest_of_lines(context, key, std::move(all), kHeadersDigits);
-    if (compares_sender) key.sender = digest_of_lines(context, key, std::move(sender), kSenderDigits);
+    if (!context.idempotency_settings()->compares_credentials() ||
+        idempotency::contains_random_uuid(key.text))
+        return;
+    std::erase_if(fields, [](const RemainingField& field) { return !field.of_sender; });
+    key.sender = digest_of_fields(context, key, fields, kSenderDigits);
 }
 
 std::string sender_field_names(const Context& context) {
     constexpr std::size_t kBytesMax = 256;
     std::string names;
-    bool cut = false;
-    for_each_remaining_field(context, [&](const std::string& line, bool of_sender) {
-        if (!of_sender) return;
-        const std::string_view name = std::string_view(line).substr(0, line.find(':'));
-        cut = cut || names.size() + name.size() > kBytesMax;
-        if (!cut) names.append(", ").append(name);
-    });
-    return cut ? names + ", and others" : names;
+    for (const RemainingField& field : remaining_fields(context)) {
+        if (!field.of_sender) continue;
+        if (names.size() + field.name.size() > kBytesMax) return names + ", and others";
+        names.append(", ").append(to_lower(field.name));
+    }
+    return names;
 }
 
 }  // namespace outrider::filters

@@ -247,11 +247,12 @@ bool operator==(const Digest& a, const Digest& b) {
 }
 
 std::string Digest::hex() const {
-    std::string out;
-    out.reserve(2 * kSize);
+    std::string out(2 * kSize, '0');
+    char* digit = out.data();
     for (const std::uint8_t byte : bytes) {
-        out += kHexLower[byte >> 4];
-        out += kHexLower[byte & 15];
+        digit[0] = kHexLower[byte >> 4];
+        digit[1] = kHexLower[byte & 15];
+        digit += 2;
     }
     return out;
 }

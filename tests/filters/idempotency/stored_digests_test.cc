@@ -56,6 +56,25 @@ TEST(StoredDigests, AWholeUploadHasAFixedInput) {
     EXPECT_EQ(hasher.finish(/*ended=*/true).digest, sha256(content + offsets));
 }
 
+TEST(StoredDigests, TheRemainingHeadersAreSortedByTheirNamesInLowerCase) {
+    test::OneRequest one;
+    one.route.idempotency = config::IdempotencySettings{};
+    one.ask(*make_idempotency(),
+            "POST / HTTP/1.1\r\nHost: h\r\nIdempotency-Key: 1\r\nX-B: 2\r\nX-A-A: Z\r\nx-b: 1\r\nX_A: "
+            "3\r\nXA: 4\r\n"
+            "x-a:\r\nX-B: 0");
+    const IdempotencyKey& key = *one.context.key;
+    const std::string_view lines = "x-a: \nx-a-a: Z\nx-b: 2\nx-b: 1\nx-b: 0\nx_a: 3\nxa: 4";
+    EXPECT_EQ(key.headers, expected_key({}, key.digest.raw(), lines).hex().substr(0, 8));
+    EXPECT_EQ(key.sender, expected_key({}, key.digest.raw(), lines).hex().substr(0, 16));
+
+    test::OneRequest bare;
+    bare.route.idempotency = config::IdempotencySettings{};
+    bare.ask(*make_idempotency(), "POST / HTTP/1.1\r\nHost: h\r\nIdempotency-Key: 1");
+    EXPECT_EQ(bare.context.key->sender,
+              expected_key({}, bare.context.key->digest.raw(), "").hex().substr(0, 16));
+}
+
 TEST(StoredDigests, TheRemainingHeadersHaveAFixedInput) {
     test::OneRequest one;
     one.route.idempotency = config::IdempotencySettings{};
