@@ -222,7 +222,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     // finish. The delay is longer for requests with an idempotency key, because interrupting such a request
     // leaves its key with an unknown outcome. A client can simply retry any other request.
     bool awaits_requests(Instant now) const {
-        const bool awaits_keys = stop_was_requested_ && server_->has_keyed_requests();
+        const bool awaits_keys = stop_was_requested_ && server_->workers().has_keyed_requests();
         return now - stop_began_ < (awaits_keys ? drain_timeout() : std::min(kRequestGrace, drain_timeout()));
     }
 

@@ -25,7 +25,7 @@ void Admin::reload(const AdminRequest& request, const Done& done) {
                                                      members);
         // Respond only after every worker has switched to the new configuration. A worker handles its
         // messages in order, so it sends its report only after the switch.
-        server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
+        server_.workers().collect_reports([reply, done](const WorkerReport&) { done(reply); });
     });
 }
 

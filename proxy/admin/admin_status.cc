@@ -298,10 +298,10 @@ Json server_json(Server& server) {
             {"not_ready_reason", server.not_ready_reason()},
             {"draining", server.draining()},
             {"ports", ports},
-            {"workers", server.worker_count()},
-            {"connections", server.connections()},
-            {"connections_by_worker", server.connections_by_worker()},
-            {"in_flight", server.in_flight()},
+            {"workers", server.workers().size()},
+            {"connections", server.workers().connections()},
+            {"connections_by_worker", server.workers().connections_by_worker()},
+            {"in_flight", server.workers().in_flight()},
             {"config",
              {{"file", server.configuration().path()},
               {"checksum", server.configuration().file_checksum()},
@@ -403,7 +403,7 @@ void Admin::overview(const AdminRequest& request, const Done& done) {
 
 void Admin::clusters(const AdminRequest&, const Done& done) {
     server_.check_application();
-    server_.collect_reports([this, done](const WorkerReport& report) {
+    server_.workers().collect_reports([this, done](const WorkerReport& report) {
         done(json_reply({{"clusters", clusters_json(server_, report.clusters)}}));
     });
 }

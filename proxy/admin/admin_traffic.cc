@@ -47,7 +47,7 @@ Json paths_json(const TrafficReport& traffic) {
 }
 
 void Admin::requests(const AdminRequest&, const Done& done) {
-    server_.collect_traffic([done](const TrafficReport& traffic) {
+    server_.workers().collect_traffic([done](const TrafficReport& traffic) {
         done(json_reply(requests_json(traffic, OpenRequest::kListedMax)));
     });
 }

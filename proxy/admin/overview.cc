@@ -242,7 +242,7 @@ void Overview::sample() {
                   [&](const Reload& reload) { return reload.point <= number - TrafficHour::kPoints; });
 
     stores_.poll(server_.stores(), now);
-    server_.collect_traffic([this](TrafficReport traffic) {
+    server_.workers().collect_traffic([this](TrafficReport traffic) {
         traffic_ = std::move(traffic);
         // Evaluate the alerts now, so that their start times are recorded even if the admin UI is not open.
         alerts();
@@ -278,8 +278,8 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
     const auto respond = [this, points, done] {
         // Each worker handles the two calls below in order. The first callback therefore updates traffic_
         // before the second one builds the JSON.
-        server_.collect_traffic([this](TrafficReport traffic) { traffic_ = std::move(traffic); });
-        server_.collect_reports(
+        server_.workers().collect_traffic([this](TrafficReport traffic) { traffic_ = std::move(traffic); });
+        server_.workers().collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
     };
     server_.check_application();

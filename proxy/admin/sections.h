@@ -17,7 +17,7 @@ struct ClusterReport;
 struct Snapshot;
 struct TrafficReport;
 
-// Builds the list of /clusters. `reports` comes from Server::collect_reports().
+// Builds the list of /clusters. `reports` comes from WorkerPool::collect_reports().
 Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 
 // Builds the list of /routes, in the order of the snapshot's listeners and their routes.

@@ -5,8 +5,6 @@
 #include <map>
 #include <unordered_set>
 
-#include <malloc.h>
-
 #include "base/contains.h"
 #include "base/log.h"
 #include "base/process_limits.h"
@@ -24,12 +22,9 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr Duration kMemoryTrimInterval = 10s;
 // At shutdown, the trace collector has this long to accept the last spans.
 constexpr Duration kSpanFlushTimeout = 2s;
 constexpr Duration kStorePollInterval = 5ms;
-// With a memory limit, the memory budget is adjusted this often to the key stores' memory use.
-constexpr Duration kBudgetInterval = 250ms;
 
 }  // namespace
 
@@ -73,7 +68,9 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
 
     const unsigned workers = config::worker_count(settings.runtime, processor_count(), processor_quota());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error().message};
-    make_workers(workers);
+    metrics_ = std::make_unique<Registry>(workers + 1);
+    traces_ = std::make_unique<TraceExporter>(loop_, workers);
+    workers_.create(workers, access_log_.get(), *traces_);
     auto opened = listeners_.open(settings.listeners);
     if (!opened) return {opened.error().message};
     listeners_.apply(settings.listeners, std::move(*opened));
@@ -89,12 +86,12 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     admin_ = make_admin();
     if (auto ok = open_admin(settings.admin); !ok) return {ok.error().message};
     register_metrics();
-    trim_memory();
-    if (memory_limit()) fit_budget();
+    workers_.trim_memory();
+    if (memory_limit()) workers_.fit_budget([this] { return stores_->local_memory(); });
     // Each socket gets an acceptor, which keeps one more descriptor.
     descriptors_.set_aside(workers * settings.listeners.size());
 
-    for (auto& worker : workers_)
+    for (auto& worker : workers_.all())
         worker->start();
     activate(make_snapshot(std::move(*loaded.settings)));
 
@@ -110,25 +107,11 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     return {};
 }
 
-void Server::make_workers(unsigned workers) {
-    metrics_ = std::make_unique<Registry>(workers + 1);
-    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(memory_limit(), Bytes{0}));
-    traces_ = std::make_unique<TraceExporter>(loop_, workers);
-    std::vector<Worker*> peers;
-    for (unsigned i = 0; i < workers; ++i) {
-        workers_.push_back(std::make_unique<Worker>(
-            i, *placement_, access_log_ ? &access_log_->worker(i) : nullptr, traces_->buffer(i)));
-        peers.push_back(workers_.back().get());
-    }
-    for (auto& worker : workers_)
-        worker->set_peers(peers);
-}
-
 void Server::make_upstream_parts() {
     health_ = std::make_unique<HealthChecker>(
         loop_,
         [this](const std::string& cluster) {
-            for (auto& worker : workers_)
+            for (auto& worker : workers_.all())
                 worker->health_changed(cluster);
             discovery_->health_changed(cluster);
             check_leaders_health();
@@ -140,10 +123,10 @@ void Server::make_upstream_parts() {
                                              [this](const std::string& cluster, const EndpointSet& set) {
                                                  leader_poll_.on_endpoints(cluster, set);
                                                  const EndpointSet checked = health_->attach(cluster, set);
-                                                 for (auto& worker : workers_)
+                                                 for (auto& worker : workers_.all())
                                                      worker->publish_endpoints(cluster, checked);
                                              });
-    pauses_ = std::make_unique<Pauses>(loop_, workers_, *health_, *discovery_,
+    pauses_ = std::make_unique<Pauses>(loop_, workers_.all(), *health_, *discovery_,
                                        [this]() -> const Snapshot& { return *snapshot_; });
 }
 
@@ -154,8 +137,8 @@ void Server::announce_start() const {
         for (const config::ClusterSettings& cluster : snapshot_->settings.clusters)
             log_info("forwarding to the service at {}", config::to_string(cluster.endpoints.front()));
     }
-    log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, worker_count(),
-             worker_count() == 1 ? "" : "s", admin_->address_text());
+    log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, workers_.size(),
+             workers_.size() == 1 ? "" : "s", admin_->address_text());
     warn_of_unused_sockets();
     // Notify systemd now, without waiting for /ready to succeed. The units that start after this one need
     // only open ports. Waiting could deadlock, because /ready may depend on those units.
@@ -251,7 +234,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::Settings settings)
     health_->configure(clusters_in_use(settings));
     const SnapshotParts parts{
         .registry = *metrics_,
-        .workers = worker_count(),
+        .workers = workers_.size(),
         .health = [this](const std::string& name) { return health_->health(name); },
         .store = [this](const std::string& name) { return stores_->opened(name); },
         .leader_states = [this](const std::string& group) { return leadership_->leader_states(group); },
@@ -281,10 +264,11 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
 
     const std::int64_t clients_max =
         descriptors_.connections_max(snapshot_->settings.runtime.max_connections);
-    placement_->max.store(clients_max, std::memory_order_relaxed);
-    placement_->budget.sockets_max.store(descriptors_.sockets_max(), std::memory_order_relaxed);
-    placement_->reserved_idle_max.store(descriptors_.reserved_idle_max(clients_max, worker_count()),
-                                        std::memory_order_relaxed);
+    Placement& placement = workers_.placement();
+    placement.max.store(clients_max, std::memory_order_relaxed);
+    placement.budget.sockets_max.store(descriptors_.sockets_max(), std::memory_order_relaxed);
+    placement.reserved_idle_max.store(descriptors_.reserved_idle_max(clients_max, workers_.size()),
+                                      std::memory_order_relaxed);
 
     certificates_.follow(snapshot_->settings.tls);
     stores_->configure(snapshot_->settings);
@@ -302,7 +286,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     auto endpoints = discovery_->endpoints();
     for (auto& [name, set] : endpoints)
         set = health_->attach(name, set);
-    for (auto& worker : workers_)
+    for (auto& worker : workers_.all())
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
     application_->probe_new_clusters();
@@ -354,7 +338,7 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
         discovery_->set_leaders(leader_cluster(group), leaders);
     };
     hooks.abort_requests = [this](const std::string& group, AbortScope which) {
-        for (auto& worker : workers_)
+        for (auto& worker : workers_.all())
             worker->abort_guarded(group, which);
     };
     hooks.checks_changed = [this] { mark_cold_clusters(); };
@@ -396,34 +380,6 @@ void Server::mark_cold_clusters() {
     health_->set_cold(std::move(cold));
 }
 
-// Returns the memory of a traffic burst to the system, once most of the burst is over. The allocator would
-// keep that memory, because it releases only the free space at the end of each arena. malloc_trim() locks
-// each arena in turn, so skip it for a burst below `bytes_min`.
-void Server::trim_after_burst(std::int64_t bytes_min) {
-    Budget::Shared& budget = placement_->budget;
-    const std::int64_t held = budget.bytes;
-    if (budget.peak_bytes - held < std::max(bytes_min, held)) return;
-    ::malloc_trim(0);
-    budget.peak_bytes = held;
-}
-
-void Server::trim_memory() {
-    trim_after_burst(100 * http::kConnectionBytes);
-    loop_.after(kMemoryTrimInterval, [this] { trim_memory(); });
-}
-
-// Adjusts the memory budget to the key stores' current memory use. If more than half of the budget is in use,
-// also returns freed memory to the system immediately, because neither another worker nor the kernel's
-// buffers can use memory that one worker has freed.
-void Server::fit_budget() {
-    Budget::Shared& budget = placement_->budget;
-    budget.bytes_max =
-        static_cast<std::int64_t>(config::budget_bytes_max(memory_limit(), stores_->local_memory()).value);
-    if (budget.bytes + budget.unread_bytes > budget.bytes_max / 2) ::malloc_trim(0);
-    trim_after_burst(budget.bytes_max / 8);
-    loop_.after(kBudgetInterval, [this] { fit_budget(); });
-}
-
 int Server::run() {
     loop_.run();
     signals_.reset();
@@ -431,7 +387,7 @@ int Server::run() {
     admin_.reset();
     rollouts_.reset();
     discovery_.reset();
-    for (auto& worker : workers_)
+    for (auto& worker : workers_.all())
         worker->join();
     if (access_log_) access_log_->stop();
     workers_.clear();
@@ -475,13 +431,9 @@ void Server::set_health_override(bool failing) {
     if (rollouts_) rollouts_->refresh();
 }
 
-bool Server::has_keyed_requests() const {
-    return std::ranges::any_of(workers_, [](const auto& worker) { return worker->keyed_requests() != 0; });
-}
-
 void Server::fail_queued_requests() {
     if (finishing_) return;
-    for (auto& worker : workers_)
+    for (auto& worker : workers_.all())
         worker->fail_queued_requests();
 }
 
@@ -522,7 +474,7 @@ void Server::close_inbound() {
                                  : is_inbound(listener);
         if (!inbound) continue;
         const bool shared = !notify_wrapper_ && has_outgoing_route(snapshot_->reachable, listener);
-        for (auto& worker : workers_) {
+        for (auto& worker : workers_.all()) {
             if (shared) {
                 worker->drain_connections(listener.name);
             } else {
@@ -534,12 +486,12 @@ void Server::close_inbound() {
 
 void Server::close_listeners() {
     listeners_.close_unaccepted();
-    for (auto& worker : workers_)
+    for (auto& worker : workers_.all())
         worker->drain();
 }
 
 void Server::end_streams() {
-    for (auto& worker : workers_)
+    for (auto& worker : workers_.all())
         worker->end_streams();
 }
 
@@ -548,8 +500,9 @@ void Server::end_streams() {
 // connection.
 Drain::Load Server::remaining_load() const {
     const bool accepting =
-        std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });
-    Drain::Load load{.accepting = accepting, .connections = connections(), .exchanges = in_flight()};
+        std::ranges::any_of(workers_.all(), [](const auto& worker) { return worker->accepting(); });
+    Drain::Load load{
+        .accepting = accepting, .connections = workers_.connections(), .exchanges = workers_.in_flight()};
     // The stores' backlog is read last, because a key's outcome enters the backlog before its exchange ends.
     load.exchanges += static_cast<std::int64_t>(stores_->backlog());
     return load;
@@ -568,25 +521,15 @@ void Server::finish(Duration span_flush_timeout) {
     pauses_->close();
     if (rollouts_) rollouts_->leave();
 
-    auto left = std::make_shared<std::size_t>(workers_.size());
-    auto total = std::make_shared<std::size_t>(0);
-    for (auto& worker : workers_) {
-        worker->stop([this, left, total, span_flush_timeout](std::size_t aborted) {
-            loop_.post([this, left, total, span_flush_timeout, aborted] {
-                *total += aborted;
-                --*left;
-                if (*left != 0) return;
-
-                if (*total != 0) log_warning("{} requests were aborted", *total);
-                admin_->close();
-                if (!rollouts_) {
-                    close_parts(span_flush_timeout);
-                    return;
-                }
-                rollouts_->close([this, span_flush_timeout] { close_parts(span_flush_timeout); });
-            });
-        });
-    }
+    workers_.stop([this, span_flush_timeout](std::size_t aborted) {
+        if (aborted != 0) log_warning("{} requests were aborted", aborted);
+        admin_->close();
+        if (!rollouts_) {
+            close_parts(span_flush_timeout);
+            return;
+        }
+        rollouts_->close([this, span_flush_timeout] { close_parts(span_flush_timeout); });
+    });
 }
 
 void Server::close_parts(Duration span_flush_timeout) {

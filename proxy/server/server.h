@@ -6,7 +6,7 @@
 //   * server_reload.cc: what Configuration needs from the other parts
 //   * server_rollout.cc: what Rollouts needs from the other parts
 //   * server_readiness.cc: the facts behind /ready
-//   * server_metrics.cc: the process's metrics, and the sums of the workers' reports
+//   * server_metrics.cc: the process's metrics
 #pragma once
 
 #include <functional>
@@ -40,7 +40,7 @@
 #include "proxy/server/pause.h"
 #include "proxy/server/pod.h"
 #include "proxy/server/stores.h"
-#include "proxy/server/worker.h"
+#include "proxy/server/worker_pool.h"
 #include "proxy/snapshot/snapshot.h"
 #include "proxy/telemetry/access_log_writer.h"
 #include "proxy/telemetry/trace_exporter.h"
@@ -71,9 +71,6 @@ class Server final : private Configuration::Sidecar {
 
     // Call this before start() to start even if a store that node.state remembers is missing.
     void allow_lost_keys() { allows_lost_keys_ = true; }
-
-    // Returns true while any worker has WorkerContext::keyed_requests().
-    bool has_keyed_requests() const;
 
     // Fails the requests that now wait for an endpoint, which frees their idempotency keys.
     void fail_queued_requests();
@@ -124,26 +121,12 @@ class Server final : private Configuration::Sidecar {
     const Configuration& configuration() const { return configuration_; }
     const Pod& pod() const { return pod_; }
     Instant started_at() const { return started_at_; }
-    unsigned worker_count() const { return static_cast<unsigned>(workers_.size()); }
-    std::int64_t connections() const {
-        return placement_->budget.client_connections.load(std::memory_order_relaxed);
-    }
-
-    std::vector<std::int64_t> connections_by_worker() const;
-    std::int64_t in_flight() const;
-
-    // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
-    void collect_reports(std::function<void(WorkerReport)> done);
-
-    // Collects the workers' paths and requests in flight. `done` runs later, on the main thread.
-    void collect_traffic(std::function<void(TrafficReport)> done);
-
+    WorkerPool& workers() { return workers_; }
     const ListenerSet& listeners() const { return listeners_; }
     const uv::InheritedSockets& inherited_sockets() const { return inherited_; }
     const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
 
   private:
-    void make_workers(unsigned workers);
     void make_upstream_parts();
     void announce_start() const;
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
@@ -189,12 +172,8 @@ class Server final : private Configuration::Sidecar {
     // Decides readiness anew, and updates the listeners' ports, the workers and the log.
     void observe_readiness();
 
-    void collect_budget(Samples& samples) const;
     void collect_health(Samples& samples) const;
     void register_metrics();
-    void trim_after_burst(std::int64_t bytes_min);
-    void trim_memory();
-    void fit_budget();
     void on_signal(int signum);
     void close_inbound();
     void close_listeners();
@@ -213,10 +192,9 @@ class Server final : private Configuration::Sidecar {
     std::unique_ptr<Registry> metrics_;
     std::unique_ptr<AccessLogWriter> access_log_;
     std::unique_ptr<TraceExporter> traces_;
-    std::unique_ptr<Placement> placement_;
-    std::vector<std::unique_ptr<Worker>> workers_;
+    WorkerPool workers_{loop_};
     uv::InheritedSockets inherited_;
-    ListenerSet listeners_{loop_, workers_, inherited_, pod_};
+    ListenerSet listeners_{loop_, workers_.all(), inherited_, pod_};
     DescriptorBudget descriptors_;
     std::unique_ptr<HealthChecker> health_;
     std::unique_ptr<Stores> stores_;

@@ -1,4 +1,4 @@
-// Collects the process's metrics, and sums its workers' reports.
+// Collects the process's metrics.
 #include <algorithm>
 
 #include "base/metrics/process_metrics.h"
@@ -7,45 +7,6 @@
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
-
-namespace {
-
-void add_endpoint_report(EndpointReport& sum, const EndpointReport& part) {
-    sum.in_flight += part.in_flight;
-    sum.connections += part.connections;
-    sum.idle += part.idle;
-    sum.requests += part.requests;
-    sum.failures += part.failures;
-    sum.latency_ewma_us = std::max(sum.latency_ewma_us, part.latency_ewma_us);
-    sum.pipelines += part.pipelines;
-    sum.pipeline_depth += part.pipeline_depth;
-    sum.stalls += part.stalls;
-    sum.pipelined += part.pipelined;
-    sum.kept_apart += part.kept_apart;
-    sum.waited_ms += part.waited_ms;
-    if (sum.fallback.empty()) sum.fallback = part.fallback;
-}
-
-void add_cluster_report(std::vector<ClusterReport>& sums, const ClusterReport& part) {
-    const auto sum = std::ranges::find(sums, part.name, &ClusterReport::name);
-    if (sum == sums.end()) {
-        sums.push_back(part);
-        return;
-    }
-
-    sum->pending += part.pending;
-    sum->panic |= part.panic;
-    for (const EndpointReport& endpoint : part.endpoints) {
-        const auto known = std::ranges::find(sum->endpoints, endpoint.id, &EndpointReport::id);
-        if (known == sum->endpoints.end()) {
-            sum->endpoints.push_back(endpoint);
-        } else {
-            add_endpoint_report(*known, endpoint);
-        }
-    }
-}
-
-}  // namespace
 
 void Server::register_metrics() {
     metrics_->collect(process_metrics());
@@ -93,29 +54,9 @@ void Server::register_metrics() {
                             static_cast<double>(change.count),
                             {{"group", change.group}, {"reason", change.reason}});
         if (gossip_) gossip_->collect(samples);
-        collect_budget(samples);
+        workers_.collect_budget(samples);
         collect_health(samples);
     });
-}
-
-void Server::collect_budget(Samples& samples) const {
-    double bytes = 0;
-    double sockets = 0;
-    double evicted = 0;
-    for (const auto& worker : workers_) {
-        bytes += static_cast<double>(worker->budget().bytes());
-        sockets += static_cast<double>(worker->budget().sockets());
-        evicted += static_cast<double>(worker->evicted());
-    }
-    samples.gauge("memory_budget_used_bytes",
-                  "Memory used by connections and requests, including their socket buffers.", bytes);
-    samples.gauge("memory_budget_max_bytes", "The limit of memory_budget_used_bytes.",
-                  static_cast<double>(placement_->budget.bytes_max.load()));
-    samples.gauge("memory_budget_sockets", "Upstream sockets in use by requests.", sockets);
-    samples.counter("stalled_requests_evicted_total",
-                    "Requests from slow clients that were aborted to free memory or file descriptors.",
-                    evicted);
-    placement_->idle_evictions.collect(samples);
 }
 
 void Server::collect_health(Samples& samples) const {
@@ -157,56 +98,6 @@ void Server::collect_health(Samples& samples) const {
                             "Ejections skipped because too many endpoints were already ejected.",
                             static_cast<double>(entry.health->ejections_refused()), {{"cluster", cluster}});
         }
-    }
-}
-
-std::vector<std::int64_t> Server::connections_by_worker() const {
-    std::vector<std::int64_t> out;
-    for (const auto& worker : workers_)
-        out.push_back(worker->connections());
-    return out;
-}
-
-std::int64_t Server::in_flight() const {
-    std::int64_t sum = 0;
-    for (const auto& worker : workers_)
-        sum += worker->in_flight();
-    return sum;
-}
-
-void Server::collect_traffic(std::function<void(TrafficReport)> done) {
-    struct Collection {
-        std::function<void(TrafficReport)> done;
-        std::vector<WorkerTraffic> parts{};
-    };
-    const auto collection = std::make_shared<Collection>(Collection{.done = std::move(done)});
-    for (auto& worker : workers_) {
-        worker->report_traffic([this, collection](WorkerTraffic part) {
-            loop_.post([this, collection, part = std::move(part)]() mutable {
-                collection->parts.push_back(std::move(part));
-                if (collection->parts.size() < workers_.size()) return;
-                // A worker may hold the last reference to the collection, but the callback must be destroyed
-                // on this thread.
-                const auto finish = std::exchange(collection->done, nullptr);
-                finish(merge_traffic(std::move(collection->parts)));
-            });
-        });
-    }
-}
-
-void Server::collect_reports(std::function<void(WorkerReport)> done) {
-    auto left = std::make_shared<std::size_t>(workers_.size());
-    auto sum = std::make_shared<WorkerReport>();
-    auto finished = std::make_shared<std::function<void(WorkerReport)>>(std::move(done));
-    for (auto& worker : workers_) {
-        worker->report([this, left, sum, finished](WorkerReport part) {
-            loop_.post([left, sum, finished, part = std::move(part)] {
-                for (const ClusterReport& cluster : part.clusters)
-                    add_cluster_report(sum->clusters, cluster);
-                --*left;
-                if (*left == 0) (*finished)(std::move(*sum));
-            });
-        });
     }
 }
 

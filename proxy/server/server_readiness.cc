@@ -39,7 +39,7 @@ bool Server::stores_settled() const {
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
             for (const auto* keys = route.idempotency.get(); keys != nullptr; keys = keys->previous.get()) {
-                if (!keys->store->has_tried_connecting(worker_count())) return false;
+                if (!keys->store->has_tried_connecting(workers_.size())) return false;
             }
         }
     }
@@ -152,7 +152,7 @@ void Server::observe_readiness() {
     if (!snapshot_ || finishing_) return;
     update_ports();
     const std::string reason = not_ready_reason();
-    for (const auto& worker : workers_)
+    for (const auto& worker : workers_.all())
         worker->set_application_fails_at(readiness_.application_fails_at());
     schedule_application_poll();
     // A drain logs its own message.
