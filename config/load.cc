@@ -74,6 +74,7 @@ ParsedFile parse_file(std::string_view text, const std::string& file_name, const
     };
     Diagnostics diagnostics(file_name);
     if (is_text(text, diagnostics)) file.document = parse_document(text, diagnostics);
+    limit_substitutions(file.document, env, diagnostics);
     if (!diagnostics.has_errors()) {
         ReadContext context{diagnostics, env, all_keys};
         TableReader root(context, file.document, "");
@@ -115,8 +116,9 @@ Result<HostPort> load_admin_address(const std::string& path) {
     if (!text) return text.error().with_context(path);
 
     Diagnostics diagnostics(path);
-    const Value document = is_text(*text, diagnostics) ? parse_document(*text, diagnostics) : Value();
+    Value document = is_text(*text, diagnostics) ? parse_document(*text, diagnostics) : Value();
     const EnvLookup env = process_environment();
+    limit_substitutions(document, env, diagnostics);
     ReadContext context{diagnostics, env, all_keys};
     TableReader root(context, document, "");
     const Settings settings = read_sections(root, root, host_name());

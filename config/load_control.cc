@@ -12,6 +12,7 @@
 #include "config/text/reader.h"
 #include "config/text/source.h"
 #include "config/text/syntax.h"
+#include "config/text/variables.h"
 
 namespace outrider::config {
 namespace {
@@ -170,7 +171,8 @@ ControlLoadResult parse_control(std::string_view text, const std::string& file_n
                                 const std::string& host, std::optional<Bytes> memory_limit) {
     ControlLoadResult result;
     Diagnostics diagnostics(file_name);
-    const Value document = is_text(text, diagnostics) ? parse_document(text, diagnostics) : Value();
+    Value document = is_text(text, diagnostics) ? parse_document(text, diagnostics) : Value();
+    limit_substitutions(document, env, diagnostics);
     if (!diagnostics.has_errors()) {
         ReadContext context{diagnostics, env};
         TableReader root(context, document, "");

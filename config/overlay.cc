@@ -246,6 +246,7 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     check_variables(own_document, version_document, diagnostics);
     // If the version uses a variable that it may not read, stop before reading any values. A later diagnostic
     // could leak information about that variable, even without quoting its value.
+    if (!diagnostics.has_errors()) limit_substitutions(version_document, env, diagnostics);
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
     migrate_old_spellings(version_document, env);
 

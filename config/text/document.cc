@@ -14,12 +14,13 @@ Position begin_of(const toml::source_region& region) {
     return {static_cast<unsigned>(region.begin.line), static_cast<unsigned>(region.begin.column)};
 }
 
-// Enforces two limits that toml++ 3.3 does not have. The scan is accurate only up to the first syntax error.
-// That is enough, because toml++ stops parsing there.
+// Enforces three limits that toml++ 3.3 does not have. The scan is accurate only up to the first syntax
+// error. That is enough, because toml++ stops parsing there.
 //   * The number of parts in a dotted key is limited. The library frees nested tables recursively, so one
 //     long line of "a.a.a..." would overflow the stack.
 //   * The number of tables is limited. The library keeps the tables in plain vectors, which it searches for
 //     each part of each header and dotted key. Parsing 4 MiB of "[[a]] [[a.b]] [[a.b.c]]" took 20 seconds.
+//   * The number of values is limited. Parsing 4 MiB of "0," took 400 MiB.
 class TableScan {
   public:
     explicit TableScan(std::string_view text) : text_(text) {}
@@ -50,6 +51,12 @@ class TableScan {
                 return true;
             }
 
+            count_value(c, opens_header);
+            if (values_ > kFileValuesMax) {
+                report(diagnostics, "more than ", kFileValuesMax, " settings and array elements");
+                return true;
+            }
+
             step(c);
             ++offset_;
         }
@@ -57,6 +64,14 @@ class TableScan {
     }
 
   private:
+    // A value follows an equals sign, and the opening bracket and each comma of an array.
+    void count_value(char c, bool may_open_header) {
+        const bool in_header = brackets_.empty() ? may_open_header : brackets_.back() == kHeader;
+        if (c == '[' || c == '{') brackets_ += in_header ? kHeader : c;
+        if ((c == ']' || c == '}') && !brackets_.empty()) brackets_.pop_back();
+        if (c == '=' || ((c == '[' || c == ',') && brackets_.ends_with('['))) ++values_;
+    }
+
     void step(char c) {
         if (c == '\n') {
             dots_ = 0;
@@ -90,7 +105,11 @@ class TableScan {
         line_is_blank_so_far_ = false;
     }
 
+    static constexpr char kHeader = 'h';
+
     std::string_view text_;
+    std::string brackets_;  // the open ones
+    std::size_t values_ = 0;
     std::size_t offset_ = 0;
     std::size_t line_start_ = 0;
     unsigned line_ = 1;

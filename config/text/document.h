@@ -47,6 +47,9 @@ std::string_view kind_name(Value::Kind kind);
 // time for them.
 inline constexpr std::size_t kTablePartsMax = 100'000;
 
+// Limits the settings and array elements of one file, because each takes up to 500 bytes of memory.
+inline constexpr std::size_t kFileValuesMax = 400'000;
+
 // Parses TOML 1.0 and returns the root table. After the first error, it reports to `diagnostics` and returns
 // an empty table. A key of more than 16 dotted parts and a value nested deeper than 32 are errors, which
 // bounds the recursion on hostile input.

@@ -10,6 +10,7 @@ namespace {
 
 constexpr std::size_t kValueMax = 64 * 1024;
 constexpr std::size_t kExpandedMax = 1024 * 1024;  // repeated long variables add up
+constexpr std::size_t kExpansionErrorsMax = 100;   // of one string
 
 bool is_variable_name(std::string_view name) {
     const auto letter = [](char c) { return c == '_' || ascii_letter(c); };
@@ -67,6 +68,7 @@ Expansion expand_environment(std::string_view text, const EnvLookup& env) {
             }
             expand_one(text.substr(2, end - 2), env, out);
             text.remove_prefix(end + 1);
+            if (out.errors.size() > kExpansionErrorsMax) out.errors.pop_back();
             if (out.text.size() > kExpandedMax) {
                 out.errors.emplace_back("is longer than 1 MiB after substitution");
                 return out;

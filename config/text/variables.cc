@@ -80,7 +80,36 @@ std::string without_quotations(std::string_view text) {
     return out;
 }
 
+// Adds the variables of `value` and its descendants to `bytes`. Returns the string at which the sum exceeds
+// the limit, or null.
+const Value* excess_substitution(const Value& value, const EnvLookup& env, std::size_t& bytes) {
+    constexpr std::size_t kBytesMax = std::size_t{16} << 20;
+    constexpr std::size_t kUseBytes = 64;
+    expand_environment(value.string, [&](const std::string& name) {
+        if (bytes <= kBytesMax) bytes += kUseBytes + (env ? env(name).value_or("").size() : 0);
+        return std::optional<std::string>("");
+    });
+    if (bytes > kBytesMax) return &value;
+
+    for (const Value& element : value.elements) {
+        if (const Value* const found = excess_substitution(element, env, bytes)) return found;
+    }
+    for (const Member& member : value.members) {
+        if (const Value* const found = excess_substitution(member.value, env, bytes)) return found;
+    }
+    return nullptr;
+}
+
 }  // namespace
+
+void limit_substitutions(Value& document, const EnvLookup& env, Diagnostics& diagnostics) {
+    std::size_t bytes = 0;
+    const Value* const excess = excess_substitution(document, env, bytes);
+    if (excess == nullptr) return;
+    diagnostics.error(excess->at, "",
+                      "the variables in this file add up to more than 16 MiB; use them less often");
+    document = {};
+}
 
 Variables::Variables(const Value& document, const EnvLookup& env) {
     for (const Member& section : document.members) {

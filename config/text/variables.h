@@ -16,6 +16,10 @@
 
 namespace outrider::config {
 
+// Empties `document` and reports an error if its variables would add more than 16 MiB to it. Each use of a
+// variable counts as 64 bytes more than its value. Call this before any string is expanded.
+void limit_substitutions(Value& document, const EnvLookup& env, Diagnostics& diagnostics);
+
 class Variables {
   public:
     Variables() = default;
