@@ -107,24 +107,34 @@ void mention_unseen_autoscaler(const Workload& workload) {
     }
 }
 
+// Returns the autoscalers beside `object` whose target has the name of `object` or of its controller.
+std::vector<Manifest*> autoscalers_of(const ManifestIndex& all, const Json& object, const char* kind) {
+    std::vector<Manifest*> found = all.referring_to(object, kind, name_of(object));
+    if (const std::string controller = name_of(controller_of(all, object)); controller != name_of(object)) {
+        std::ranges::copy(all.referring_to(object, kind, controller), std::back_inserter(found));
+        std::ranges::sort(found);
+    }
+    return found;
+}
+
 }  // namespace
 
-const Json& controller_of(const std::vector<Manifest>& all, const Json& object) {
-    for (const Json* rollout : objects_beside(all, object, "Rollout")) {
-        if (refers_to(at(*rollout, "spec", "workloadRef"), object)) return *rollout;
+const Json& controller_of(const ManifestIndex& all, const Json& object) {
+    for (const Manifest* rollout : all.referring_to(object, "Rollout", name_of(object))) {
+        if (refers_to(at(*rollout->given, "spec", "workloadRef"), object)) return *rollout->given;
     }
     return object;
 }
 
-std::int64_t replicas_of(const std::vector<Manifest>& all, const Json& object, Scale scale) {
+std::int64_t replicas_of(const ManifestIndex& all, const Json& object, Scale scale) {
     const Json& controller = controller_of(all, object);
     const Json& job = at(object, "kind") == "CronJob" ? at(object, "spec", "jobTemplate") : object;
     std::int64_t replicas =
         number_of(at(controller, "spec", "replicas"), number_of(at(job, "spec", "parallelism"), 1));
 
     for (const char* kind : kAutoscalerKinds) {
-        for (const Json* autoscaler : objects_beside(all, object, kind)) {
-            const Json& spec = at(*autoscaler, "spec");
+        for (const Manifest* autoscaler : autoscalers_of(all, object, kind)) {
+            const Json& spec = at(*autoscaler->given, "spec");
             if (!refers_to(at(spec, "scaleTargetRef"), controller)) continue;
 
             const std::int64_t least =
@@ -150,7 +160,7 @@ void fit_autoscalers(const Workload& workload) {
     const Json& controller = controller_of(workload.input(), workload.object());
     bool found = false;
     for (const char* kind : kAutoscalerKinds) {
-        for (Manifest* autoscaler : workload.beside(kind)) {
+        for (Manifest* autoscaler : autoscalers_of(workload.input(), workload.object(), kind)) {
             const Json& target = at(*autoscaler->given, "spec", "scaleTargetRef");
             if (!refers_to(target, controller) && !refers_to(target, workload.object())) continue;
             fit_autoscaler(workload, *autoscaler);

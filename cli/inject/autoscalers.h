@@ -20,10 +20,10 @@ enum class Scale : std::uint8_t {
 };
 
 // Returns the Argo Rollout of the input that borrows the pod template of `object`, or else `object` itself.
-const Json& controller_of(const std::vector<Manifest>& all, const Json& object);
+const Json& controller_of(const ManifestIndex& all, const Json& object);
 
 // Returns how many pods run from the pod template of `object`. A DaemonSet counts as one pod.
-std::int64_t replicas_of(const std::vector<Manifest>& all, const Json& object, Scale scale);
+std::int64_t replicas_of(const ManifestIndex& all, const Json& object, Scale scale);
 
 // Returns why the workload has several pods that serve requests, such as "3 replicas", or "".
 std::string several_pods(const Workload& workload);

@@ -141,7 +141,7 @@ class Injector {
     Result<void> check_quotas() const {
         for (const Manifest& manifest : all_) {
             if (at(manifest.wanted, "kind") != "ResourceQuota") continue;
-            const Result<void> fits = check_quota(all_, manifest.wanted);
+            const Result<void> fits = check_quota(index_, manifest.wanted);
             if (!fits) return error_at(manifest, fits.error().message);
         }
         return {};
@@ -163,7 +163,7 @@ class Injector {
         for (std::size_t i = 0; i < all_.size(); ++i) {
             if (all_[i].given == nullptr || !is_workload(*all_[i].given)) continue;
             try {
-                Workload workload(all_, i, notes);
+                Workload workload(index_, i, notes);
                 visit(workload);
             } catch (const InjectRefusal& refusal) {
                 return error_at(all_[i], refusal.reason);
@@ -218,6 +218,7 @@ class Injector {
 
     const Locator& locate_;
     std::vector<Manifest> all_;
+    ManifestIndex index_{all_};
     std::set<std::string> leases_;
     std::map<std::string, std::vector<const Json*>> first_services_;  // by namespace
     std::size_t injected_ = 0;

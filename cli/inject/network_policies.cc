@@ -23,6 +23,10 @@ bool matches_pods(const Json& selector, const Workload& workload) {
            label_selector_matches(selector, workload.labels());
 }
 
+std::vector<Manifest*> policies_around(const Workload& workload) {
+    return workload.input().selecting(workload.object(), "NetworkPolicy", workload.labels());
+}
+
 // Returns the labels that tell the pods of this workload from other pods.
 Json own_labels(const Workload& workload) {
     const Json& selected = at(workload.object(), "spec", "selector", "matchLabels");
@@ -206,7 +210,7 @@ void add_own_policy(Workload& workload, const Json& spec) {
 
 std::uint16_t opened_up_to(const Workload& workload, const InjectPlan& plan) {
     if (!workload.earlier_sidecar().is_null() || !plan.inbound || plan.application_port() == 0) return 0;
-    for (const Manifest* manifest : workload.all_of_kind("NetworkPolicy")) {
+    for (const Manifest* manifest : policies_around(workload)) {
         const Json& policy = *manifest->given;
         for (const bool ingress : {true, false}) {
             for (const Json& rule : items_of(at(policy, "spec", ingress ? "ingress" : "egress"))) {
@@ -235,7 +239,7 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
     Json own = only_sidecars(workload);
     // Collects the egress rules for the pods. It stays null if no policy restricts their egress.
     Json calls;
-    for (Manifest* policy : workload.all_of_kind("NetworkPolicy")) {
+    for (Manifest* policy : policies_around(workload)) {
         const Json before = policy->wanted;
         fit_callers(workload, plan, *policy);
         if (isolates(workload, *policy->given, "Ingress")) {

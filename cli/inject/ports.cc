@@ -1,6 +1,7 @@
 #include "cli/inject/ports.h"
 
 #include <algorithm>
+#include <map>
 #include <vector>
 
 #include <fmt/format.h>
@@ -172,9 +173,10 @@ bool looks_like_tls(const PortEvidence& port) {
 // A container need not declare its port, so a Service or a probe may be the only one to mention it.
 std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json& containers) {
     std::vector<PortEvidence> all;
-    const auto entry = [&all](std::uint16_t number) -> PortEvidence& {
-        const auto found = std::ranges::find(all, number, &PortEvidence::number);
-        return found != all.end() ? *found : all.emplace_back(PortEvidence{.number = number});
+    std::map<std::uint16_t, std::size_t> positions;
+    const auto entry = [&](std::uint16_t number) -> PortEvidence& {
+        const auto [found, is_new] = positions.try_emplace(number, all.size());
+        return is_new ? all.emplace_back(PortEvidence{.number = number}) : all[found->second];
     };
     for (const DeclaredPort& port : declared_ports(containers)) {
         entry(port.number).container = port.container;

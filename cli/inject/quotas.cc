@@ -146,13 +146,13 @@ void add_unset_names(QuotaUsage& usage, const Json& pod, const Json& ranges) {
     }
 }
 
-QuotaUsage quota_usage(const std::vector<Manifest>& all, const Json& quota, Scale scale, bool injected) {
+QuotaUsage quota_usage(const ManifestIndex& all, const Json& quota, Scale scale, bool injected) {
     QuotaUsage usage;
     // Each namespace has the account `default`.
     usage.at_rest["serviceaccounts"] = kOneUnit;
-    for (const Manifest& manifest : all) {
-        const Json* const object = injected ? &manifest.wanted : manifest.given;
-        if (object == nullptr || !share_namespace(*object, quota)) continue;
+    for (const Manifest* manifest : all.all_beside(quota)) {
+        const Json* const object = injected ? &manifest->wanted : manifest->given;
+        if (object == nullptr) continue;
 
         const Json& kind = at(*object, "kind");
         const bool is_default_account = kind == "ServiceAccount" && name_of(*object) == "default";
@@ -206,7 +206,7 @@ void check_limit_ranges(Workload& workload) {
     }
 }
 
-Result<void> check_quota(const std::vector<Manifest>& all, const Json& quota) {
+Result<void> check_quota(const ManifestIndex& all, const Json& quota) {
     const Json& hard = at(quota, "spec", "hard");
     if (!hard.is_object()) return {};
 

@@ -18,6 +18,6 @@ void check_limit_ranges(Workload& workload);
 // Fails if the original objects fit the ResourceQuota `quota`, and the changed objects do not. The comparison
 // is made at rest, during rolling updates, and at the maximum of the autoscalers. A DaemonSet counts as one
 // pod. Call this function after all workloads have changed.
-Result<void> check_quota(const std::vector<Manifest>& all, const Json& quota);
+Result<void> check_quota(const ManifestIndex& all, const Json& quota);
 
 }  // namespace outrider::cli

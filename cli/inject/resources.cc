@@ -116,10 +116,10 @@ double amount_of(const ResourceAmounts& amounts, const std::string& name) {
     return found == amounts.end() ? 0 : found->second;
 }
 
-Json limit_ranges_beside(const std::vector<Manifest>& all, const Json& object) {
+Json limit_ranges_beside(const ManifestIndex& all, const Json& object) {
     Json ranges = Json::array();
-    for (const Json* range : objects_beside(all, object, "LimitRange")) {
-        const Json& limits = items_of(at(*range, "spec", "limits"));
+    for (const Manifest* range : all.beside(object, "LimitRange")) {
+        const Json& limits = items_of(at(*range->given, "spec", "limits"));
         ranges.insert(ranges.end(), limits.begin(), limits.end());
     }
     return ranges;

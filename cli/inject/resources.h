@@ -21,7 +21,7 @@ double amount_of(const ResourceAmounts& amounts, const std::string& name);
 
 // Returns one array with the `spec.limits` of all LimitRanges in the namespace of `object`.
 // The functions below take that array as `ranges`.
-Json limit_ranges_beside(const std::vector<Manifest>& all, const Json& object);
+Json limit_ranges_beside(const ManifestIndex& all, const Json& object);
 
 // Returns the init containers and then the other containers of a pod's spec. They point into `pod`.
 std::vector<const Json*> all_containers(const Json& pod);

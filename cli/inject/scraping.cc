@@ -42,7 +42,7 @@ bool monitor_selects(const Workload& workload, const Json& monitor, const Json& 
 void add_pod_monitor_targets(const Workload& workload, std::vector<ScrapeTarget>& targets) {
     Json labels = workload.labels();
     labels[kSidecarLabel] = "true";
-    for (const Manifest* monitor : workload.all_of_kind("PodMonitor")) {
+    for (const Manifest* monitor : workload.input().selecting(workload.object(), "PodMonitor", labels)) {
         if (!monitor_selects(workload, *monitor->given, labels)) continue;
         for (const Json& endpoint : items_of(at(*monitor->given, "spec", "podMetricsEndpoints"))) {
             Json port = at(endpoint, "port");
@@ -55,8 +55,9 @@ void add_pod_monitor_targets(const Workload& workload, std::vector<ScrapeTarget>
 
 void add_service_monitor_targets(const Workload& workload, const Json& service,
                                  std::vector<ScrapeTarget>& targets) {
-    for (const Manifest* monitor : workload.all_of_kind("ServiceMonitor")) {
-        if (!monitor_selects(workload, *monitor->given, at(service, "metadata", "labels"))) continue;
+    const Json& labels = at(service, "metadata", "labels");
+    for (const Manifest* monitor : workload.input().selecting(workload.object(), "ServiceMonitor", labels)) {
+        if (!monitor_selects(workload, *monitor->given, labels)) continue;
         for (const Json& endpoint : items_of(at(*monitor->given, "spec", "endpoints"))) {
             Json port = at(endpoint, "targetPort");
             // Unlike `targetPort`, `port` names a port of the Service.

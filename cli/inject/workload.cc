@@ -1,6 +1,7 @@
 #include "cli/inject/workload.h"
 
 #include <algorithm>
+#include <span>
 
 #include "base/contains.h"
 #include "base/printable.h"
@@ -26,14 +27,6 @@ std::vector<const char*> template_path(const Json& object) {
 
 }  // namespace
 
-std::string namespace_of(const Json& object) {
-    return text_of(at(object, "metadata", "namespace"));
-}
-
-std::string name_of(const Json& object) {
-    return text_of(at(object, "metadata", "name"));
-}
-
 std::string title_of(const Json& object) {
     return printable_text(text_of(at(object, "kind")) + "/" + name_of(object));
 }
@@ -56,16 +49,6 @@ bool share_namespace(const Json& one, const Json& other) {
     const std::string first = namespace_of(one);
     const std::string second = namespace_of(other);
     return first.empty() || second.empty() || first == second;
-}
-
-std::vector<const Json*> objects_beside(const std::vector<Manifest>& all, const Json& object,
-                                        std::string_view kind) {
-    std::vector<const Json*> found;
-    for (const Manifest& other : all) {
-        if (other.given == nullptr || text_of(at(*other.given, "kind")) != kind) continue;
-        if (share_namespace(object, *other.given)) found.push_back(other.given);
-    }
-    return found;
 }
 
 bool selects(const Json& selector, const Json& labels) {
@@ -92,7 +75,7 @@ bool label_selector_matches(const Json& selector, const Json& labels) {
            std::ranges::all_of(items_of(at(selector, "matchExpressions")), matches);
 }
 
-Workload::Workload(std::vector<Manifest>& all, std::size_t index, std::vector<std::string>& notes)
+Workload::Workload(ManifestIndex& all, std::size_t index, std::vector<std::string>& notes)
     : all_(all), index_(index), notes_(notes), template_(&object()) {
     for (const char* key : template_path(object())) {
         template_ = &at(*template_, key);
@@ -118,47 +101,30 @@ Json& Workload::wanted_template() {
     return *value;
 }
 
-std::vector<Manifest*> Workload::all_of_kind(std::string_view kind) const {
-    std::vector<Manifest*> found;
-    for (Manifest& other : all_) {
-        if (other.given != nullptr && text_of(at(*other.given, "kind")) == kind) found.push_back(&other);
-    }
-    return found;
-}
-
-std::vector<Manifest*> Workload::beside(std::string_view kind) const {
-    std::vector<Manifest*> found = all_of_kind(kind);
-    std::erase_if(found, [&](const Manifest* other) { return !is_beside(*other->given); });
-    return found;
-}
-
 Manifest* Workload::beside(std::string_view kind, std::string_view name) const {
-    for (Manifest* other : beside(kind)) {
-        if (name_of(*other->given) == name) return other;
-    }
-    return nullptr;
+    const std::vector<Manifest*> found = all_.named(object(), kind, name);
+    return found.empty() ? nullptr : found.front();
 }
 
 std::vector<Manifest*> Workload::services() const {
-    std::vector<Manifest*> found = beside("Service");
+    std::vector<Manifest*> found = all_.selecting(object(), "Service", labels());
     std::erase_if(found, [&](const Manifest* service) {
         const Json& selector = at(*service->given, "spec", "selector");
         // The Service that an earlier injection added for gossip carries no requests.
         if (selector.contains(kGossipLabel)) return true;
-        return selector.empty() || !selects(selector, labels());
+        return !selects(selector, labels());
     });
     return found;
 }
 
 Json& Workload::add(const char* api_version, const char* kind, const std::string& name) {
     const std::string own = namespace_of(object());
-    for (Manifest* other : beside(kind)) {
-        if (name_of(*other->given) == name && namespace_of(*other->given) == own) return other->wanted;
+    for (Manifest* other : all_.named(object(), kind, name)) {
+        if (namespace_of(*other->given) == own) return other->wanted;
     }
     Json created = {{"apiVersion", api_version}, {"kind", kind}, {"metadata", {{"name", name}}}};
     if (!own.empty()) created["metadata"]["namespace"] = own;
-    all_.push_back({.given = nullptr, .wanted = std::move(created)});
-    return all_.back().wanted;
+    return all_.add(std::move(created));
 }
 
 Json& Workload::add_lasting(const char* api_version, const char* kind, const std::string& name) {
@@ -179,7 +145,7 @@ void Workload::note(const std::string& text) const {
 void Workload::warn(const std::string& text) const {
     // Skip duplicate warnings, because a plan may write the sidecar's config file twice.
     const std::string line = "warning: " + title_of(object()) + ": " + text;
-    if (!contains(notes_, line)) notes_.push_back(line);
+    if (!contains(std::span(notes_).subspan(first_note_), line)) notes_.push_back(line);
 }
 
 }  // namespace outrider::cli

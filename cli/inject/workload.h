@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "cli/inject/manifest_index.h"
 #include "cli/inject/value.h"
 
 namespace outrider::cli {
@@ -19,22 +20,8 @@ struct InjectRefusal {
     std::string reason;
 };
 
-// One Kubernetes object, before and after the injection. Decisions read `given`, and changes go into
-// `wanted`, so the order of the objects does not matter.
-struct Manifest {
-    // Points into the parsed input. It is null for an object that inject adds.
-    const Json* given;
-    Json wanted;
-    // The byte of the input at which the object's document begins.
-    std::size_t offset = 0;
-};
-
 // Returns the kind and the name for a message, such as "Deployment/shop".
 std::string title_of(const Json& object);
-
-// These return "" if the field is missing from the object's metadata.
-std::string name_of(const Json& object);
-std::string namespace_of(const Json& object);
 
 bool is_workload(const Json& object);
 
@@ -43,10 +30,6 @@ const Json& pod_spec_of(const Json& object);
 
 // Says whether two objects may be in one namespace. An object without a namespace may be applied to any.
 bool share_namespace(const Json& one, const Json& other);
-
-// Returns the input's objects of this kind that are beside `object`, as they were given.
-std::vector<const Json*> objects_beside(const std::vector<Manifest>& all, const Json& object,
-                                        std::string_view kind);
 
 // Says whether each label of the map `selector` is among `labels`. A null selector selects everything.
 bool selects(const Json& selector, const Json& labels);
@@ -59,11 +42,11 @@ bool label_selector_matches(const Json& selector, const Json& labels);
 
 class Workload {
   public:
-    // Stands for `all[index]`, and appends its messages to `notes`. Both vectors must outlive the Workload.
+    // Stands for `all[index]`, and appends its messages to `notes`. Both must outlive the Workload.
     // Throws InjectRefusal unless the object has a pod template with containers.
-    Workload(std::vector<Manifest>& all, std::size_t index, std::vector<std::string>& notes);
+    Workload(ManifestIndex& all, std::size_t index, std::vector<std::string>& notes);
 
-    const std::vector<Manifest>& input() const { return all_; }
+    const ManifestIndex& input() const { return all_; }
     const Json& object() const { return *all_[index_].given; }
     std::string kind() const { return text_of(at(object(), "kind")); }
     bool is_job() const { return kind().ends_with("Job"); }
@@ -82,10 +65,7 @@ class Workload {
 
     bool is_beside(const Json& other) const { return share_namespace(object(), other); }
 
-    // These find objects of the input: in any namespace, beside the workload, or by name (null if there is
-    // none). The pointers are valid until the next add().
-    std::vector<Manifest*> all_of_kind(std::string_view kind) const;
-    std::vector<Manifest*> beside(std::string_view kind) const;
+    // Finds an object of the input by its name, or returns null. The pointer is valid until the next add().
     Manifest* beside(std::string_view kind, std::string_view name) const;
 
     // Returns the Services that select the workload's pods.
@@ -104,9 +84,10 @@ class Workload {
     void warn(const std::string& text) const;
 
   private:
-    std::vector<Manifest>& all_;
+    ManifestIndex& all_;
     std::size_t index_;
     std::vector<std::string>& notes_;
+    const std::size_t first_note_ = notes_.size();  // of this workload
     const Json* template_;
 };
 

@@ -1,6 +1,7 @@
 #include "cli/inject/yaml_editor.h"
 
 #include <algorithm>
+#include <map>
 #include <string_view>
 
 #include "cli/inject/yaml_reader.h"
@@ -57,26 +58,37 @@ std::vector<EditStep> list_steps(const Json& before, const Json& after) {
     return steps;
 }
 
+std::map<std::string_view, const Json*> values_by_key(const Json& map) {
+    std::map<std::string_view, const Json*> values;
+    for (auto entry = map.begin(); entry != map.end(); ++entry)
+        values.emplace(entry.key(), &*entry);
+    return values;
+}
+
 std::vector<EditStep> map_steps(const YamlNode& map, const Json& before, const Json& after) {
+    const auto old_values = values_by_key(before);
+    const auto new_values = values_by_key(after);
+    std::map<std::string_view, std::size_t> last_written;
+    for (std::size_t i = 0; i < map.children.size(); ++i)
+        last_written[map.children[i].key] = i;
+
     std::vector<EditStep> steps;
-    const auto is_written = [&](const std::string& key, std::size_t first) {
-        return std::any_of(map.children.begin() + static_cast<std::ptrdiff_t>(first), map.children.end(),
-                           [&](const YamlNode& child) { return child.key == key; });
-    };
     for (std::size_t i = 0; i < map.children.size(); ++i) {
         const std::string& key = map.children[i].key;
-        if (key != "<<" && !after.contains(key)) {
+        if (key != "<<" && !new_values.contains(key)) {
             steps.push_back({.child = i});
-        } else if (key == "<<" || is_written(key, i + 1)) {
+        } else if (key == "<<" || last_written.at(key) > i) {
             // A merge key keeps its text, and so does a key that is overridden by a later duplicate.
             steps.push_back({.child = i, .after = &after});
         } else {
-            steps.push_back({.child = i, .before = &before.at(key), .after = &after.at(key), .key = key});
+            steps.push_back(
+                {.child = i, .before = old_values.at(key), .after = new_values.at(key), .key = key});
         }
     }
     for (auto entry = after.begin(); entry != after.end(); ++entry) {
-        const auto merged = before.find(entry.key());
-        if (!is_written(entry.key(), 0) && (merged == before.end() || !same_value(*merged, *entry)))
+        if (last_written.contains(entry.key())) continue;
+        const auto merged = old_values.find(entry.key());
+        if (merged == old_values.end() || !same_value(*merged->second, *entry))
             steps.push_back({.after = &*entry, .key = entry.key()});
     }
     return steps;
@@ -121,8 +133,8 @@ class YamlEditor {
         return std::min(text_.find_first_of("\r\n", offset), text_.size());
     }
     bool begins_line(std::size_t offset) const {
-        const std::size_t start = start_of_line(offset);
-        return start > 0 && text_.find_first_not_of(' ', start) == offset;
+        const std::size_t last = std::string_view(text_).substr(0, offset).find_last_not_of(' ');
+        return last != kNone && text_[last] == '\n' && offset < text_.size() && text_[offset] != ' ';
     }
     // Returns a line break plus the indentation up to the column of `offset`.
     std::string line_start(std::size_t offset) const {
@@ -180,8 +192,9 @@ class YamlEditor {
         if (first_kept == steps.end()) return false;
 
         const std::size_t first = head(node, 0);
-        std::string separator = line_start(first);
-        if (node.flow) separator = begins_line(first) ? "," + separator : ", ";
+        // A whole input in JSON may be one line, which line_start() would scan for every change.
+        const std::string separator =
+            node.flow && !begins_line(first) ? ", " : (node.flow ? "," : "") + line_start(first);
 
         // Comments above the first child stay with that child.
         const bool whole_lines = !node.flow && begins_line(first);

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstdlib>
+#include <iterator>
 #include <map>
 #include <new>
 
@@ -18,6 +19,9 @@ constexpr std::size_t kKeysMax = 5000;  // key lookups take linear time
 // Bounds the memory of all values. A few nested aliases can otherwise expand to gigabytes.
 constexpr std::size_t kExpandedBytesMax = std::size_t{64} << 20;
 constexpr std::size_t kNodeBytes = 64;
+constexpr std::size_t kDocumentBytes = 512;
+// libyaml compares each %TAG directive with all earlier ones.
+constexpr std::size_t kTagDirectivesMax = 1000;
 
 struct YamlFailure {
     std::size_t offset;
@@ -26,6 +30,49 @@ struct YamlFailure {
 
 std::string from_yaml(const yaml_char_t* text) {
     return text == nullptr ? "" : reinterpret_cast<const char*>(text);
+}
+
+// Collects the entries of a map in linear time. A Json would search its keys for each new one, and copy all
+// its values whenever it grows.
+class MapBuilder {
+  public:
+    std::size_t size() const { return entries_.size(); }
+
+    void set(const std::string& key, Json value) { entries_[position_of(key)].second = std::move(value); }
+
+    // Resolves a merge key (`<<`), whose value is a map or a list of maps. Existing keys win.
+    void merge(const Json& from) {
+        for (const Json& one : items_of(from))
+            merge(one);
+        if (!from.is_object()) return;
+        for (auto entry = from.begin(); entry != from.end(); ++entry) {
+            if (!positions_.contains(entry.key())) set(entry.key(), *entry);
+        }
+    }
+
+    Json finish() && {
+        return Json::object_t(std::make_move_iterator(entries_.begin()),
+                              std::make_move_iterator(entries_.end()));
+    }
+
+  private:
+    std::size_t position_of(const std::string& key) {
+        const auto [found, is_new] = positions_.try_emplace(key, entries_.size());
+        if (is_new) entries_.emplace_back(key, nullptr);
+        return found->second;
+    }
+
+    std::vector<std::pair<std::string, Json>> entries_;
+    std::map<std::string, std::size_t> positions_;
+};
+
+void check_tag_directives(std::string_view text) {
+    std::size_t count = 0;
+    for (std::size_t at = text.find("%TAG"); at != std::string_view::npos; at = text.find("%TAG", at + 1)) {
+        // A directive begins a line, and YAML also has line breaks outside ASCII.
+        if (at == 0 || text[at - 1] == '\n' || text[at - 1] == '\r' || (text[at - 1] & 0x80) != 0) ++count;
+        if (count > kTagDirectivesMax) throw YamlFailure{at, "the file has more than 1000 %TAG directives"};
+    }
 }
 
 // Builds the documents from libyaml's events. Throws YamlFailure.
@@ -54,6 +101,7 @@ class YamlReader {
         while (next() != YAML_STREAM_END_EVENT) {
             if (event_.type != YAML_DOCUMENT_START_EVENT) continue;
             anchors_.clear();
+            charge(kDocumentBytes, 0);
             next();
             all.push_back(node(0));
         }
@@ -154,7 +202,7 @@ class YamlReader {
     void map(YamlDocument& out, std::size_t depth) {
         out.root.kind = YamlNode::Kind::kMap;
         out.root.flow = event_.data.mapping_start.style == YAML_FLOW_MAPPING_STYLE;
-        out.value = Json::object();
+        MapBuilder entries;
         while (next() != YAML_MAPPING_END_EVENT) {
             const YamlDocument key = node(depth + 1);
             if (key.value.is_structured()) throw YamlFailure{key.root.begin, "a key must be a scalar"};
@@ -163,23 +211,16 @@ class YamlReader {
             item.root.key = key.value.is_string() ? text_of(key.value) : key.value.dump();
             item.root.key_begin = key.root.begin;
             if (item.root.key == "<<") {
-                merge(out.value, item.value);
+                entries.merge(item.value);
             } else {
-                out.value[item.root.key] = std::move(item.value);
+                entries.set(item.root.key, std::move(item.value));
             }
             out.root.children.push_back(std::move(item.root));
-            if (out.value.size() > kKeysMax) fail("a map has more than 5000 keys");
+            if (std::max(entries.size(), out.root.children.size()) > kKeysMax)
+                fail("a map has more than 5000 keys");
         }
+        out.value = std::move(entries).finish();
         close(out.root);
-    }
-
-    // Resolves a merge key (`<<`), whose value is a map or a list of maps. Existing keys win.
-    static void merge(Json& into, const Json& from) {
-        for (const Json& one : items_of(from))
-            merge(into, one);
-        if (!from.is_object()) return;
-        for (auto entry = from.begin(); entry != from.end(); ++entry)
-            into.emplace(entry.key(), Json(*entry));
     }
 
     // Records where a map or a list ends. In block style, libyaml places the end event at the next token,
@@ -227,6 +268,7 @@ std::string position_in(std::string_view text, std::size_t offset) {
 Result<std::vector<YamlDocument>> read_yaml(std::string_view text, const Locator& locate) {
     if (text.empty()) return std::vector<YamlDocument>();
     try {
+        check_tag_directives(text);
         return YamlReader(text).documents();
     } catch (const YamlFailure& failure) {
         const std::string place = locate ? locate(failure.offset) : position_in(text, failure.offset);

@@ -1,1 +1,1 @@
-outrider_test(inject_test outrider_inject)
+outrider_test(inject_test outrider_inject SECOND *AtScale.*)
