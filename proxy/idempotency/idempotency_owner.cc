@@ -62,6 +62,7 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
                  .shared_error = request_->shares_error,
                  .is_stream = head.framing != http::Framing::kLength && is_stream_type(type),
                  .changes_cookie = changes_cookie(head)};
+    advance(ResponseEvent::kHead);
     if (request_->context.grpc) {
         take_grpc_code(grpc::code_of(head));
     } else if (grpc::is_web_type(type) && policy_ != KeyPolicy::kWebhook && policy_ != KeyPolicy::kContent) {
@@ -114,7 +115,7 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     if (!grpc_web_type_.empty()) take_grpc_code(grpc::web_code_of(grpc_web_type_, buffer_.body()));
 
     buffer_.end(trailers);
-    ended_ = true;
+    advance(ResponseEvent::kEnd);
     if (claim_.is_owner()) decide(OwnerEvent::kEnd);
     finish_if_ready();
 }
@@ -122,8 +123,8 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
 // Reports the failure to the store before sending the error to the client. If the client has already received
 // part of the response, it does not wait for the store, and the response is aborted immediately.
 void IdempotentRequest::on_failed(const Failed& failed) {
-    failed_ = failed;
-    ended_ = true;
+    failure_ = failed;
+    advance(ResponseEvent::kFailure);
     buffer_.cancel_timer();
 
     // The failed call would discard any body bytes that still arrive, so release the call. Those bytes may
@@ -131,11 +132,6 @@ void IdempotentRequest::on_failed(const Failed& failed) {
     // failure.
     if (!request_->body.complete()) release_inner();
     if (claim_.is_owner()) decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
-    if (buffer_.streaming()) {
-        fail_sink(failed);
-        return;
-    }
-
     finish_if_ready();
 }
 
@@ -202,7 +198,8 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     if (early || rolled_back || settled == idempotency::Settled::kUnmarked)
         count_wrong_mark(*request_, layer_.worker_, early);
     if (rolled_back) {
-        failed_ = Failed{
+        advance(ResponseEvent::kRolledBack);
+        failure_ = Failed{
             .failure = Failure::kKeyUnknownLost,
             .detail =
                 "The outcome of this request is unknown: the service reported success, but its transaction "
@@ -220,14 +217,22 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
 // Sends the withheld part of the response to the client, once the response has ended and the store has
 // recorded the outcome.
 void IdempotentRequest::finish_if_ready() {
-    if (!ended_ || claim_.phase != ClaimPhase::kDone || !has_sink()) return;
-    const bool mark_overrules = response_of_mark && (failed_ || response_of_mark->status != response_.status);
-    if (mark_overrules && !buffer_.streaming()) {
-        replay_response(*response_of_mark);
-    } else if (failed_) {
-        fail_sink(*failed_);
-    } else {
-        buffer_.deliver();
+    using idempotency::ClientGets;
+    idempotency::DeliveryFacts facts{
+        .has_client = has_sink(), .streaming = buffer_.streaming(), .status = response_.status};
+    if (response_of_mark) facts.mark_status = response_of_mark->status;
+    switch (client_gets(progress_, claim_.phase, facts)) {
+        case ClientGets::kNothing:
+            break;
+        case ClientGets::kResponse:
+            buffer_.deliver();
+            break;
+        case ClientGets::kResponseOfMark:
+            replay_response(*response_of_mark);
+            break;
+        case ClientGets::kFailure:
+            fail_sink(failure_);
+            break;
     }
 }
 
@@ -249,7 +254,7 @@ bool IdempotentRequest::outlasts_timeout() const {
 }
 
 void IdempotentRequest::expire() {
-    if (request_->late || ended_ || outlasts_timeout()) return;
+    if (request_->late || progress_.has_ended() || outlasts_timeout()) return;
     if (inner_) {
         inner_->expire();
         return;
@@ -275,7 +280,9 @@ void IdempotentRequest::on_overdue(const Failed& failed) {
 }
 
 void IdempotentRequest::cancel() {
-    if (claim_.phase == ClaimPhase::kNew || claim_.phase == ClaimPhase::kDone) {
+    using idempotency::WithoutClient;
+    const WithoutClient step = step_without_client(claim_, request_->body.complete());
+    if (step == WithoutClient::kEnd) {
         advance(ClaimEvent::kEnd);
         Relay::cancel();
         return;
@@ -284,12 +291,12 @@ void IdempotentRequest::cancel() {
     // The operation continues without its client.
     request_->outlives_client = true;
     layer_.worker_.detached_requests().push_back(owner_link());
-    if (!claim_.is_owner()) {
+    if (step == WithoutClient::kAwaitStore) {
         advance(ClaimEvent::kClientLeft);
         return;
     }
 
-    if (request_->body.complete()) {
+    if (step == WithoutClient::kContinue) {
         continue_without_client();
         return;
     }
@@ -345,11 +352,11 @@ void IdempotentRequest::cancel_response_timers() {
 }
 
 void IdempotentRequest::on_request_deadline() {
-    if (!ended_ && claim_.is_owner()) inner_->expire();
+    if (!progress_.has_ended() && claim_.is_owner()) inner_->expire();
 }
 
 void IdempotentRequest::on_attempt_deadline() {
-    if (ended_ || !claim_.is_owner()) return;
+    if (progress_.has_ended() || !claim_.is_owner()) return;
     inner_.reset();
     decide(OwnerEvent::kBrokenOff);
 }

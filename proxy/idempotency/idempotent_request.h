@@ -12,6 +12,7 @@
 #include "filters/idempotency/content_copies.h"
 #include "filters/idempotency/rules/claim_state.h"
 #include "filters/idempotency/rules/key_disposition.h"
+#include "filters/idempotency/rules/response_state.h"
 #include "filters/idempotency/stores/move/two_store_client.h"
 #include "proxy/idempotency/claim_step.h"
 #include "proxy/idempotency/idempotency_layer.h"
@@ -29,6 +30,7 @@ using idempotency::KeyDisposition;
 using idempotency::OwnerEvent;
 using idempotency::OwnerResponse;
 using idempotency::PolicyRules;
+using idempotency::ResponseEvent;
 
 // The sink may cancel the request while the store still needs it. WorkerContext::detached_requests() then
 // owns the object until the store's last callback.
@@ -39,9 +41,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     void start() override;
     void read_disable() override {
-        // A response that will be stored is buffered anyway, so it ignores backpressure. Otherwise a slow
-        // client would keep the key in flight.
-        if (has_sink() && !ended_ && (buffer_.too_large() || response_.status == 0)) Relay::read_disable();
+        if (has_sink() && progress_.takes_backpressure(buffer_.too_large())) Relay::read_disable();
     }
     void expire() override;
 
@@ -56,6 +56,9 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     // Takes one step of claim_state.h, and carries out its effect. Only ClaimEvent::kReport has a `report`.
     void advance(ClaimEvent event, idempotency::Report report = idempotency::Released{});
+
+    // Takes one step of response_state.h.
+    void advance(ResponseEvent event) { progress_ = next_response_state(progress_, event); }
 
     // These claim the key, and act on the store's result.
     void on_whole_body() override { claim(); }
@@ -177,10 +180,10 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // This is the Content-Type of a gRPC-Web response, in the request's arena. It is empty for any other.
     std::string_view grpc_web_type_;
 
-    // True once the response is complete or has failed.
-    bool ended_ = false;
+    idempotency::ResponseState progress_;
 
-    std::optional<Failed> failed_;  // replaces the response
+    // The client gets this error if client_gets() says kFailure.
+    Failed failure_;
 };
 
 }  // namespace outrider::proxy
