@@ -50,6 +50,12 @@ Sha256::Digest Sha256::finish() {
 
 #pragma GCC diagnostic pop
 
+std::string short_digest(std::string_view text) {
+    Sha256 hash;
+    hash.add(text);
+    return to_hex(hash.finish()).substr(0, 8);
+}
+
 Sha256::Digest hmac_sha256(std::string_view key, std::string_view text) {
     Sha256::Digest out{};
     require(HMAC(sha256(), key.data(), static_cast<int>(key.size()),
@@ -63,8 +69,7 @@ std::string proofs_of(std::span<const std::string> secrets, std::string_view tex
     std::string out;
     for (const std::string& secret : bare_secrets(secrets)) {
         if (!out.empty()) out += ',';
-        for (const unsigned char byte : hmac_sha256(secret, text))
-            out += {kHexLower[byte >> 4], kHexLower[byte & 15]};
+        out += to_hex(hmac_sha256(secret, text));
     }
     return out;
 }

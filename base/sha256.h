@@ -30,6 +30,10 @@ class Sha256 {
     bool finished_ = false;
 };
 
+// Returns the first eight hexadecimal digits of the SHA-256 of `text`. They tell files apart for people, and
+// are too few to authenticate one.
+std::string short_digest(std::string_view text);
+
 // Returns the HMAC-SHA256 of `text` (RFC 2104).
 Sha256::Digest hmac_sha256(std::string_view key, std::string_view text);
 

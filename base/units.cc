@@ -1,5 +1,6 @@
 #include "base/units.h"
 
+#include <algorithm>
 #include <array>
 #include <cctype>
 
@@ -117,6 +118,14 @@ std::string to_string(Duration d) {
 
 std::string to_string(Bytes b) {
     return format_with_unit(b.value, kByteUnits, "0B");
+}
+
+std::string rough_duration(std::chrono::seconds duration) {
+    const auto seconds = static_cast<std::uint64_t>(std::max<std::int64_t>(duration.count(), 0));
+    if (duration >= std::chrono::days(2)) return count_of(seconds / 86'400, "day");
+    if (duration >= std::chrono::hours(2)) return count_of(seconds / 3600, "hour");
+    if (duration >= std::chrono::minutes(2)) return count_of(seconds / 60, "minute");
+    return count_of(seconds, "second");
 }
 
 std::string with_commas(std::uint64_t number) {

@@ -29,6 +29,10 @@ Result<Bytes> parse_bytes(std::string_view text);
 std::string to_string(Duration d);
 std::string to_string(Bytes b);
 
+// Writes a duration for people, as in "5 hours". It uses the largest unit that fits twice, and rounds down. A
+// negative duration is "0 seconds".
+std::string rough_duration(std::chrono::seconds duration);
+
 // Writes 3200 as "3,200".
 std::string with_commas(std::uint64_t number);
 

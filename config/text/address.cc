@@ -1,8 +1,8 @@
 // Implements the host and port parsers of syntax.h.
+#include "base/address.h"
+
 #include <algorithm>
 #include <optional>
-
-#include <arpa/inet.h>
 
 #include "base/bytes.h"
 #include "config/text/diagnostics.h"
@@ -15,12 +15,6 @@ constexpr std::size_t kDnsNameMax = 253;  // RFC 1035 section 2.3.4
 constexpr std::size_t kDnsLabelMax = 63;
 constexpr std::uint64_t kPortMax = 65535;
 constexpr std::size_t kPortDigitsMax = 5;
-
-// `family` is AF_INET or AF_INET6.
-bool is_ip(int family, std::string_view text) {
-    in6_addr storage{};
-    return text.size() < INET6_ADDRSTRLEN && inet_pton(family, std::string(text).c_str(), &storage) == 1;
-}
 
 bool is_dns_label(std::string_view label) {
     return !label.empty() && label.size() <= kDnsLabelMax && label.front() != '-' && label.back() != '-' &&
@@ -43,43 +37,9 @@ bool is_dns_name(std::string_view name) {
     return !std::all_of(last.begin(), last.end(), ascii_digit);
 }
 
-struct AddressParts {
-    std::string host;       // without brackets
-    std::string_view port;  // as written
-    bool has_port = false;
-    bool bracketed = false;
-};
-
-// Splits "host[:port]". Returns nothing for unpaired brackets, an IPv6 address without brackets, or a URL.
-std::optional<AddressParts> split_address(std::string_view text) {
-    AddressParts parts;
-    if (text.find("://") != std::string_view::npos) return std::nullopt;
-
-    if (text.starts_with('[')) {
-        const std::size_t end = text.find(']');
-        if (end == std::string_view::npos) return std::nullopt;
-        parts.host = text.substr(1, end - 1);
-        parts.bracketed = true;
-        text.remove_prefix(end + 1);
-        if (text.empty()) return parts;
-        if (text.front() != ':') return std::nullopt;
-        parts.has_port = true;
-        parts.port = text.substr(1);
-        return parts;
-    }
-
-    const std::size_t colon = text.find(':');
-    parts.host = text.substr(0, colon);
-    if (colon == std::string_view::npos) return parts;
-    parts.has_port = true;
-    parts.port = text.substr(colon + 1);
-    if (parts.port.find(':') != std::string_view::npos) return std::nullopt;
-    return parts;
-}
-
 bool valid_host(const AddressParts& parts) {
-    if (parts.bracketed) return is_ip(AF_INET6, parts.host);
-    return is_ip(AF_INET, parts.host) || is_dns_name(parts.host);
+    if (parts.bracketed) return is_ipv6_literal(parts.host);
+    return is_ipv4_literal(parts.host) || is_dns_name(parts.host);
 }
 
 bool asks_for_tls(std::string_view url) {
@@ -95,7 +55,7 @@ std::string url_hint(std::string_view url, Port port) {
     const std::size_t start = url.find("://") + 3;
     std::string address(url.substr(start, url.find('/', start) - start));
     const auto parts = split_address(address);
-    if (port == Port::kRequired && parts && !parts->has_port) address += asks_for_tls(url) ? ":443" : ":80";
+    if (port == Port::kRequired && parts && !parts->port) address += asks_for_tls(url) ? ":443" : ":80";
 
     std::string hint = "; write " + in_quotes(address) + ", without " + in_quotes(url.substr(0, start)) +
                        " and without a path";
@@ -115,11 +75,10 @@ std::string address_hint(std::string_view text, Port port = Port::kOptional) {
                : "";
 }
 
-constexpr std::string_view kUnix = "unix:";
 constexpr std::size_t kSocketPathMax = 107;  // Linux' sun_path
 
 Result<HostPort> parse_unix_socket(std::string_view text) {
-    const std::string_view path = text.substr(kUnix.size());
+    const std::string_view path = text.substr(kUnixSocketPrefix.size());
     const bool printable =
         std::all_of(path.begin(), path.end(), [](char c) { return c > ' ' && c != '\x7f'; });
     if (!path.starts_with('/') || path.ends_with('/') || path.size() > kSocketPathMax || !printable) {
@@ -138,38 +97,32 @@ Result<HostPort> parse_with_port(std::string_view text, std::uint64_t port_min) 
                      address_hint(text, Port::kRequired) + ")"};
     }
 
-    const auto port = parts->has_port ? parse_decimal(parts->port) : std::nullopt;
-    if (!port || *port < port_min || *port > kPortMax || parts->port.size() > kPortDigitsMax) {
-        return Error{in_quotes(text) + (parts->has_port ? " has an invalid port (" : " is missing a port (") +
+    const auto port = parts->port ? parse_decimal(*parts->port) : std::nullopt;
+    if (!port || *port < port_min || *port > kPortMax || parts->port->size() > kPortDigitsMax) {
+        return Error{in_quotes(text) + (parts->port ? " has an invalid port (" : " is missing a port (") +
                      std::to_string(port_min) + " to 65535)"};
     }
-    return HostPort{parts->host, static_cast<std::uint16_t>(*port)};
+    return HostPort{std::string(parts->host), static_cast<std::uint16_t>(*port)};
 }
 
 }  // namespace
 
 bool is_unix_socket(std::string_view host) {
-    return host.starts_with(kUnix);
+    return host.starts_with(kUnixSocketPrefix);
 }
 
 bool is_ip_literal(std::string_view host) {
-    return is_ip(AF_INET, host) || is_ip(AF_INET6, host);
-}
-
-std::string to_string(const HostPort& address) {
-    if (is_unix_socket(address.host)) return address.host;
-    const bool ipv6 = address.host.find(':') != std::string::npos;
-    return (ipv6 ? "[" + address.host + "]" : address.host) + ":" + std::to_string(address.port);
+    return outrider::is_ip_literal(host);
 }
 
 Result<std::string> parse_host(std::string_view text) {
-    if (is_ip(AF_INET6, text)) return std::string(text);
+    if (is_ipv6_literal(text)) return std::string(text);
     const auto parts = split_address(text);
-    if (!parts || parts->has_port || !valid_host(*parts)) {
+    if (!parts || parts->port || !valid_host(*parts)) {
         return Error{in_quotes(text) + " is not a host (an IP address or a DNS name, without port" +
                      address_hint(text) + ")"};
     }
-    return parts->host;
+    return std::string(parts->host);
 }
 
 Result<HostPort> parse_host_port(std::string_view text) {
@@ -178,7 +131,7 @@ Result<HostPort> parse_host_port(std::string_view text) {
 
 Result<HostPort> parse_host_port_or(std::string_view text, std::uint16_t port) {
     const auto parts = split_address(text);
-    if (parts && !parts->has_port && valid_host(*parts)) return HostPort{parts->host, port};
+    if (parts && !parts->port && valid_host(*parts)) return HostPort{std::string(parts->host), port};
     return parse_host_port(text);
 }
 
@@ -228,7 +181,7 @@ Result<HostPort> parse_listen(std::string_view text) {
 
 Result<std::string> parse_authority(std::string_view text) {
     const auto parts = split_address(text);
-    const auto port = parts && parts->has_port ? parse_decimal(parts->port) : std::uint64_t{1};
+    const auto port = parts && parts->port ? parse_decimal(*parts->port) : std::uint64_t{1};
     if (!parts || !valid_host(*parts) || !port || *port < 1 || *port > kPortMax) {
         return Error{in_quotes(text) + " is not a host or host:port" + address_hint(text) +
                      (asks_for_tls(text) ? "; a redirect also needs scheme = \"https\"" : "")};
@@ -242,11 +195,11 @@ Result<std::string> parse_host_pattern(std::string_view text) {
     const std::string_view suffix = text.starts_with("*.") ? text.substr(2) : text;
     const bool wildcard = suffix.size() != text.size();
     const auto parts = split_address(suffix);
-    if (parts && parts->has_port && valid_host(*parts)) {
+    if (parts && parts->port && valid_host(*parts)) {
         return Error{in_quotes(text) +
                      " must not include a port; matching ignores the port in the Host header"};
     }
-    if (!parts || parts->has_port || !valid_host(*parts) || (wildcard && !is_dns_name(parts->host)) ||
+    if (!parts || parts->port || !valid_host(*parts) || (wildcard && !is_dns_name(parts->host)) ||
         text.back() == '.') {
         return Error{in_quotes(text) +
                      " is not a valid host pattern (pay.example, or *.example.com for every subdomain" +

@@ -5,16 +5,13 @@
 #include <string>
 #include <vector>
 
+#include "base/address.h"
+
 namespace outrider::config {
 
-// Holds a numeric or named host with a port. IPv6 hosts are written "[::1]:8080" and stored without brackets.
-// For a Unix socket the host is "unix:/path" and the port is 0.
-struct HostPort {
-    std::string host;
-    std::uint16_t port = 0;
-    friend bool operator==(const HostPort&, const HostPort&) = default;
-};
-std::string to_string(const HostPort& address);
+// An address is also such a value. It is defined in base/, because code that has no config uses it too.
+using outrider::HostPort;
+using outrider::to_string;
 
 // The address of one control-plane node. `https` is true if the file wrote an https:// URL, as etcd's users
 // do. The rules then require TLS.

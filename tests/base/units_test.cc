@@ -38,5 +38,19 @@ TEST(Bytes, ReadsBinaryAndDecimalUnits) {
     }
 }
 
+TEST(RoughDuration, ChangesUnitAtTwoAndRoundsDown) {
+    for (const auto& [seconds, text] : {std::pair<int, const char*>{-5, "0 seconds"},
+                                        {1, "1 second"},
+                                        {90, "90 seconds"},
+                                        {119, "119 seconds"},
+                                        {120, "2 minutes"},
+                                        {179, "2 minutes"},
+                                        {7199, "119 minutes"},
+                                        {7200, "2 hours"},
+                                        {172'799, "47 hours"},
+                                        {172'800, "2 days"}})
+        EXPECT_EQ(rough_duration(std::chrono::seconds(seconds)), text);
+}
+
 }  // namespace
 }  // namespace outrider::units_test
