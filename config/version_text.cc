@@ -327,6 +327,7 @@ std::string routing_text(std::string_view file) {
 
 std::string canonical_routing(std::string_view file) {
     Value document = document_of(file);
+    migrate_old_spellings(document, {});
     sort_keys(document);
     std::vector<std::string> lines;
     for (const Value& cluster : entries_of(document, "cluster"))

@@ -49,6 +49,8 @@ void expect_migrated(const std::string& old_text, const std::string& new_text, c
     EXPECT_TRUE(before.settings->clusters == after.settings->clusters);
     EXPECT_EQ(before.diagnostics.size(), after.diagnostics.size());
 
+    EXPECT_EQ(canonical_routing(old_text), canonical_routing(new_text));
+
     // `ctl rollout undo` proposes a stored version again.
     const Proposal undo{.in_use = new_text};
     EXPECT_TRUE(load_stored(old_text, &undo).settings);
