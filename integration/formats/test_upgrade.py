@@ -1,25 +1,24 @@
-"""Upgrades replicas, a fleet, a group and a control plane.
+"""Upgrades from the previous release under load, by the steps of docs/upgrades.md and the changelog.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release. `.ci/release upgrade` builds that program.
-Files and commands that both releases read use the spellings of 0.9.
+A `memory` store has no test here, because any restart empties it.
 """
 import collections
 import concurrent.futures
 import contextlib
 import itertools
-import json
 import os
 import pathlib
 import signal
 import subprocess
 import threading
-import tomllib
 import types
+import uuid
 
 import pytest
 import yaml
 
-from harness import free_port, not_applicable, toml_table
+from harness import not_applicable
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster, b64
@@ -28,10 +27,14 @@ from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.control.rolling import RollingRestarts
 from harness.control.service import Service, SigningKey, says
 from harness.control.tls_node import TlsNode
-from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
-from harness.leadership.backends import MEMBERS, OUTRIDER_NODE
-from harness.leadership.ledger_group import Group, Writers, ctl, settle
+from harness.idempotency.keyed import (SHARED, StoreKind, assert_replay, keyed_body, listed, post, post_as,
+                                       problem_of, store_page)
+from harness.kubernetes import ApiServer, rule
+from harness.leadership.backends import ETCD_NODE, MEMBERS, OUTRIDER_NODE
+from harness.leadership.ledger_group import DEFAULT_CHECK, Group, Writers, ctl, settle
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
+from harness.traffic.resilience import closes
+from harness.wire import Truncated
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
 CLIENTS = 8
@@ -40,72 +43,143 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime,
               pytest.mark.skipif(not PREVIOUS, reason=not_applicable("OUTRIDER_PREVIOUS_BIN is not set"))]
 
 
-@pytest.mark.parametrize("kind, on_unknown", [*((kind, "reject") for kind in SHARED), ("postgres", "fence")])
-def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
-    booked, paid, ended = [], [], threading.Event()
+class Shop:
+    """A service that lists the payments that it executes. It crashes on the body `crash`."""
 
-    def book(exchange):
-        exchange.read_body()
-        booked.append(exchange.request.body)
+    def __init__(self, store):
+        self.store, self.executed = store, []
+
+    def __call__(self, exchange):
+        body = exchange.read_body()
+        self.executed.append(body)
+        if body == b"crash":
+            closes(exchange)
+            return
         if claim := exchange.request.one("outrider-claim"):
-            store.postgres.sql("SELECT pg_current_xact_id(); SELECT outrider.mark(%s, 200, %s)",
-                               claim.decode(), exchange.request.body)
-        exchange.reply(body=exchange.request.body)
+            self.store.postgres.sql("SELECT pg_current_xact_id(); SELECT outrider.mark(%s, 200, %s)",
+                                    claim.decode(), body)
+        exchange.reply(body=body)
 
+
+def new_key(number):
+    """Outrider has separate rules for keys with a random UUID, so every other key has none."""
+    return str(uuid.uuid4()) if number % 2 else uuid.uuid4().hex[:12]
+
+
+def pay(sidecar, key):
+    response = post(sidecar, key, body=key.encode(), fields=[("Authorization", "Bearer a")])
+    assert (response.status, response.body) == (200, key.encode())
+
+
+class Payers(contextlib.ExitStack):
+    """Clients that keep calling `pay_twice` with a new key. `paid` lists those keys."""
+
+    def __init__(self, pay_twice):
+        super().__init__()
+        self.pay_twice, self.paid, self.ended = pay_twice, [], threading.Event()
+
+    def __enter__(self):
+        pool = self.enter_context(concurrent.futures.ThreadPoolExecutor(CLIENTS))
+        self.clients = [pool.submit(self._pay) for _ in range(CLIENTS)]
+        self.callback(lambda: [client.result() for client in self.clients])
+        self.callback(self.ended.set)
+        return self
+
+    def _pay(self):
+        for number in itertools.takewhile(lambda _: not self.ended.is_set(), itertools.count()):
+            self.pay_twice(key := new_key(number), number // 2)
+            self.paid.append(key)
+
+    def await_payments(self):
+        wanted = len(self.paid) + 200
+        wait_until(lambda: len(self.paid) >= wanted or any(client.done() for client in self.clients))
+
+
+def assert_all_replayed(sidecar, shop, paid, others):
+    """Sends each payment once more. `others` are the further bodies that the service has executed."""
+    with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
+        list(pool.map(pay, itertools.repeat(sidecar), paid))
+    print(f"{len(paid)} payments, each sent three times")
+    assert collections.Counter(shop.executed) == {body: 1 for body in [*map(str.encode, paid), *others]}
+
+
+@pytest.mark.parametrize("kind, on_unknown",
+                         [*((kind, "reject") for kind in SHARED), ("postgres", "exactly-once")])
+def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
     def start(program):
-        sidecar = Sidecar(keyed_body(shop.port, {"on_unknown": on_unknown}) + store.table(),
+        sidecar = Sidecar(keyed_body(service.port, {"on_unknown": on_unknown}) + store.table(),
                           drain={"delay": "3s"})
         sidecar.program = program
         stack.callback(sidecar.kill)
         return sidecar.start()
 
-    def pay(key, replica):
-        response = post(replicas[replica % 2], key, body=key.encode(), fields=[("Authorization", "Bearer a")])
-        assert (response.status, response.body) == (200, key.encode())
-
-    def pay_twice_each(client):
-        for number in itertools.takewhile(lambda _: not ended.is_set(), itertools.count()):
-            for replica in number, number + 1:
-                pay(f"{client}-{number}", replica)
-            paid.append(f"{client}-{number}")
-
-    def await_payments():
-        wanted = len(paid) + 500
-        wait_until(lambda: len(paid) >= wanted or any(client.done() for client in clients))
+    def pay_through_both(key, turn):
+        for number in turn, turn + 1:
+            pay(replicas[number % 2], key)
 
     def replace_with(program):
         for number, old in enumerate(replicas):
             replicas[number] = start(program)
             old.stop()
-            await_payments()
+            payers.await_payments()
 
-    with StoreKind(kind) as store, app(script=book) as shop, contextlib.ExitStack() as stack:
+    with StoreKind(kind) as store, app(script=(shop := Shop(store))) as service, \
+            contextlib.ExitStack() as stack:
         if store.postgres:
             store.postgres.sql("DROP SCHEMA outrider CASCADE")
             store.postgres.sql(subprocess.check_output([PREVIOUS, "schema", "postgres"], text=True))
             store.postgres.sql("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar")
         replicas = [start(PREVIOUS), start(PREVIOUS)]
-        pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(CLIENTS))
-        stack.callback(ended.set)
-        clients = [pool.submit(pay_twice_each, number) for number in range(CLIENTS)]
-        await_payments()
-        # Upgrade the schema under the running sidecars. Then upgrade Outrider, roll it back, and upgrade it
-        # again.
-        if store.postgres:
-            store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))
-            await_payments()
-            assert store_page(replicas[0])["ok"]
-        replace_with(PROGRAM)
-        replace_with(PREVIOUS)
-        replace_with(PROGRAM)
-        ended.set()
-        for client in clients:
-            client.result()
+        identity = wait_until(lambda: store_page(replicas[0]).get("identity"))
+        # On an exactly-once route, a crash leaves no unknown outcome.
+        crashed = [] if on_unknown == "exactly-once" else ["crash"]
+        for key in crashed:
+            assert post_as(replicas[0], key, body=b"crash").status == 502
 
-        list(pool.map(pay, paid, itertools.count()))
-        print(f"{kind}: {len(paid)} payments, each sent three times")
-        assert collections.Counter(booked) == {key.encode(): 1 for key in paid}
-        assert not listed(replicas[0], "--state", "unknown") and store_page(replicas[0])["identity"]
+        with Payers(pay_through_both) as payers:
+            payers.await_payments()
+            if store.postgres:
+                store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))
+                payers.await_payments()
+                assert store_page(replicas[0])["ok"]
+            for program in PROGRAM, PREVIOUS, PROGRAM:
+                replace_with(program)
+
+        for key in crashed:
+            problem_of(post_as(replicas[0], key, body=b"crash"), 409, "unknown")
+        assert_all_replayed(replicas[0], shop, payers.paid, map(str.encode, crashed))
+        assert [entry["key"] for entry in listed(replicas[0], "--state", "unknown")] == crashed
+        assert store_page(replicas[0])["identity"] == identity
+
+
+def test_clients_that_retry_are_charged_once_while_a_sidecar_with_a_log_is_upgraded():
+    def pay_until_it_works(key, _):
+        def is_paid():
+            with contextlib.suppress(OSError, Truncated):  # the only sidecar is restarting
+                pay(sidecar, key)
+                return True
+
+        for _ in range(2):
+            wait_until(is_paid, DEADLINE, "a payment", 0.05)
+
+    # A small store also has packs, the files that hold its older keys.
+    with StoreKind("log", max_memory="1MiB") as store, app(script=(shop := Shop(store))) as service, \
+            contextlib.ExitStack() as stack:
+        sidecar = Sidecar(keyed_body(service.port) + store.table())
+        stack.callback(sidecar.kill)
+        sidecar.program = PREVIOUS
+        assert post_as(sidecar.start(), "crash", body=b"crash").status == 502
+        with Payers(pay_until_it_works) as payers:
+            wait_until(lambda: list(store.directory.glob("*.keys")), what="a pack")
+            for program in PROGRAM, PREVIOUS, PROGRAM:
+                sidecar.signal(signal.SIGTERM)
+                assert sidecar.wait() == 0
+                sidecar.program = program
+                sidecar.start()
+                payers.await_payments()
+
+        problem_of(post_as(sidecar, "crash", body=b"crash"), 409, "unknown")
+        assert_all_replayed(sidecar, shop, payers.paid, [b"crash"])
 
 
 def test_both_releases_replay_the_keys_of_a_log_at_a_relative_path():
@@ -134,7 +208,7 @@ def test_a_mixed_fleet_takes_each_signed_rollout_through_its_canary_phase(tmp_pa
     def roll_out(word):
         service.registered()
         with service.traffic() as statuses:
-            service.apply(says(word), "--canary", 1, "--watch", "5s", *key.option).ends(0)
+            service.apply(says(word), "--canary", 1, "--canary-duration", "5s", *key.option).ends(0)
             service.all_say(word)
         assert set(statuses) == {200}
 
@@ -154,40 +228,7 @@ def test_a_mixed_fleet_takes_each_signed_rollout_through_its_canary_phase(tmp_pa
         roll_out("signed by the previous release")
 
 
-def test_a_stored_version_with_the_old_settings_keeps_its_meaning():
-    def routes(word):
-        keys = {"store": "keys", "window": "7d", "on_unknown": "fence"}
-        channels = {"on": {"mode": "pipelined"}, "no-mode": {"depth": 8}, "pooled": {"mode": "pooled"}}
-        text = route("pay", match={"path": "/pay"}, cluster="on", idempotency=keys)
-        for name, channel in channels.items():
-            text += route(name, match={"path": f"/{name}"}, cluster=name)
-            text += cluster(name, shop.port, channel=channel, health={"prober": "emergent-leader"})
-        return text + says(word)
-
-    def pipelining_clusters():
-        clusters = json.loads(sidecar.page("/clusters")[1])["clusters"]
-        return [one["name"] for one in clusters if "pipelined" in one["endpoints"][0]]
-
-    with StoreKind("postgres") as store, app() as shop, Service(OutriderCluster(1)) as service:
-        service.sidecars = [sidecar := service.new("ledger-0", routes("local"))]
-        sidecar.node += toml_table("[gossip]", {"listen": f"127.0.0.1:{free_port()}", "keys": [KEY]})
-        sidecar.node += store.table()
-        sidecar.program = service.ctl_program = PREVIOUS
-        sidecar.start()
-        service.registered()
-        service.apply(routes("stored"), "--now").ends(0)
-        assert pipelining_clusters() == ["on"]
-
-        restart_with(sidecar, PROGRAM)
-        service.all_say("stored")
-        assert pipelining_clusters() == ["on"]
-        running = tomllib.loads(sidecar.page("/config?format=toml")[1])
-        keys = running["route"][0]["idempotency"]
-        assert (keys["ttl"], keys["on_unknown"]) == ("7d", "exactly-once")
-        assert {one["health"]["prober"] for one in running["cluster"]} == {"shared"}
-
-
-def test_a_new_spelling_is_refused_while_the_previous_release_is_registered():
+def test_a_new_setting_is_refused_while_the_previous_release_is_registered():
     with app() as shop, Service(OutriderCluster(1)) as service:
         old, new = service.sidecars = [service.new("old"), service.new("new")]
         old.program = PREVIOUS
@@ -195,12 +236,11 @@ def test_a_new_spelling_is_refused_while_the_previous_release_is_registered():
         new.start()
         service.registered()
         text = (route("app", match={"path": "/app"}, cluster="app") + says("changed")
-                + cluster("app", shop.port, pipelining={}))
-        service.apply(text, "--now").ends(1, "old", "pipelining")
+                + cluster("app", shop.port, pipelining={"trust_order": True}))
+        service.apply(text, "--now").ends(1, "old", "trust_order")
         assert service.words() == {"own": 2}
 
-        # If the operator overrides that refusal, the old sidecar stops serving after its next restart. The
-        # changelog warns about this.
+        # If the operator overrides that refusal, the old sidecar stops serving after its next restart.
         service.apply(text, "--now", "--without", "old").ends(0)
         assert new.word() == "changed"
         restart_with(old, PREVIOUS)
@@ -283,41 +323,64 @@ def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_la
         system.restart_nodes_together(PREVIOUS)
 
 
-@pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)
-def test_each_member_of_a_mixed_group_can_lead(backend):
-    with backend.running() as control_plane:
-        group = Group(lease=None, hold="20s", control_plane=control_plane)
+@pytest.fixture(params=["members", "outrider", pytest.param("etcd", marks=pytest.mark.needs("etcd")),
+                        pytest.param("kubernetes", marks=pytest.mark.needs("kube-apiserver"))])
+def group(request):
+    """Yields a group whose members run the previous release, on each backend."""
+    with contextlib.ExitStack() as stack:
+        if request.param == "kubernetes":
+            namespace = stack.enter_context(ApiServer()).namespace()
+            # The first leader would otherwise wait for a whole lease.
+            namespace.server.put(namespace.path("leases", "ledger"), {
+                "metadata": {"name": "ledger"}, "spec": {"holderIdentity": "x", "leaseDurationSeconds": 1}})
+            role = [rule("leases", "get,watch,create,update", "ledger")]
+            backend = {"kubernetes": namespace.service_account("ledger", role)}
+        else:
+            (kind,) = (one for one in (MEMBERS, OUTRIDER_NODE, ETCD_NODE) if one.name == request.param)
+            backend = {"control_plane": stack.enter_context(kind.running())}
+        group = Group(lease=None, hold="20s", health=DEFAULT_CHECK, **backend)
         for sidecar in group.sidecars:
             sidecar.program = PREVIOUS
-        with group:
-            for sidecar in group.sidecars:
-                sidecar.signal(signal.SIGTERM)
-                assert sidecar.wait() == 0
-                sidecar.program = PROGRAM
-                group.start(sidecar)
-                for target in group.sidecars:
-                    assert ctl(settle(group)[0], "transfer", "ledger", "--to", target.member).returncode == 0
-                    assert [post(one).status for one in group.sidecars] == [200] * 3
+        yield stack.enter_context(group)
 
 
-@pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)
-def test_no_write_fails_while_a_group_is_upgraded_and_rolled_back(backend):
-    with backend.running() as control_plane:
-        group = Group(lease=None, hold="20s", control_plane=control_plane)
-        for sidecar in group.sidecars:
-            sidecar.program = PREVIOUS
-        with group:
-            for program, sidecar in itertools.product([PROGRAM, PREVIOUS], group.sidecars):
-                others = types.SimpleNamespace(sidecars=[one for one in group.sidecars if one is not sidecar])
-                with Writers(others, pause=0.01) as writers:
-                    sidecar.signal(signal.SIGTERM)
-                    assert sidecar.wait() == 0
-                    sidecar.program = program
-                    group.start(sidecar)
-                    assert ctl(settle(group)[0], "transfer", "ledger", "--to", sidecar.member).returncode == 0
-                    settle(group)
-                assert writers.acknowledged() and not writers.refused()
-                assert set(writers.acknowledged()) <= {body for _, body in group.written}
+def replace_member(group, sidecar, program):
+    sidecar.signal(signal.SIGTERM)
+    assert sidecar.wait() == 0
+    sidecar.program = program
+    group.start(sidecar)
+
+
+def transfer(group, target):
+    assert ctl(settle(group)[0], "transfer", "ledger", "--to", target.member).returncode == 0
+    assert settle(group)[0] is target
+
+
+def test_each_member_of_a_mixed_group_can_lead(group):
+    for sidecar in group.sidecars:
+        replace_member(group, sidecar, PROGRAM)
+        for target in group.sidecars:
+            transfer(group, target)
+            assert [post(one).status for one in group.sidecars] == [200] * 3
+
+
+def test_no_write_fails_or_runs_twice_while_a_group_is_upgraded_and_rolled_back(group):
+    last_token = 0
+    for program, sidecar in itertools.product([PROGRAM, PREVIOUS], group.sidecars):
+        others = types.SimpleNamespace(sidecars=[one for one in group.sidecars if one is not sidecar])
+        # Replace each member while it leads, which is the hardest case.
+        transfer(group, sidecar)
+        with Writers(others, pause=0.01) as writers:
+            wait_until(writers.acknowledged)
+            replace_member(group, sidecar, program)
+            transfer(group, sidecar)
+            wait_until(lambda: sidecar.ledger.writes[-1:] == group.written[-1:])
+        assert not writers.refused()
+        group.assert_writes_once_in_order(writers.acknowledged())
+        assert group.written[0][0] >= last_token
+        last_token = group.written[-1][0]
+        # The next writers use the same bodies.
+        group.written.clear()
 
 
 def test_callers_and_callees_of_both_releases_work_together():
@@ -331,8 +394,9 @@ def test_callers_and_callees_of_both_releases_work_together():
             assert not any(member.get(host="call").all("outrider-service") for _ in range(2))
 
 
-@pytest.mark.parametrize("flags", ["--no-keys", "--keys-secret keys", "--keys-secret keys --fence /pay",
-                                   "--no-keys --leader", "--no-keys --exec", "--no-keys --control outrider"])
+@pytest.mark.parametrize("flags", [
+    "--no-keys", "--keys-secret keys", "--keys-secret keys --exactly-once /pay", "--no-keys --leader",
+    "--no-keys --exec", "--no-keys --control outrider"])
 def test_a_manifest_from_the_previous_release_can_be_injected_again(flags):
     def inject(program, image, manifest):
         done = run("inject", "-f", "-", "--image", image, *flags.split(), input=manifest, executable=program)
@@ -343,24 +407,3 @@ def test_a_manifest_from_the_previous_release_can_be_injected_again(flags):
     upgraded = inject(PROGRAM, "outrider:new", inject(PREVIOUS, "outrider:old", original))
     fresh = inject(PROGRAM, "outrider:new", original)
     assert list(yaml.safe_load_all(upgraded)) == list(yaml.safe_load_all(fresh))
-
-
-def test_injecting_again_keeps_the_exactly_once_routes_of_the_previous_release():
-    def inject(program, manifest, *flags):
-        return run("inject", "-f", "-", *flags, input=manifest, executable=program)
-
-    def policies(manifest):
-        (workload,) = (one for one in yaml.safe_load_all(manifest) if one["kind"] == "Deployment")
-        file = workload["spec"]["template"]["metadata"]["annotations"]["outrider/config"]
-        return [one["idempotency"].get("on_unknown") for one in tomllib.loads(file)["route"]]
-
-    old = inject(PREVIOUS, DEPLOYMENT.read_text(), "--keys-secret", "keys", "--fence", "/pay").stdout
-    assert policies(old) == ["fence", None]
-    refused = inject(PROGRAM, old)
-    assert refused.returncode == 1 and "pass --image" in refused.stderr
-    new = inject(PROGRAM, old, "--image", "outrider:new").stdout
-    assert policies(new) == ["exactly-once", None] and "outrider/fence" not in new
-
-    # The previous release drops the exactly-once route from a new manifest. That is why the changelog says to
-    # roll back with the saved manifest.
-    assert policies(inject(PREVIOUS, new).stdout) == [None]

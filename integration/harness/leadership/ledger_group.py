@@ -59,12 +59,13 @@ class Ledger(ScriptedUpstream):
 class Group:
     """Runs three sidecars, each with a service of the class `kind`.
 
-    If `control_plane` is a cluster from coordination.py, it keeps the leases. Otherwise, the members vote.
+    If `control_plane` is a cluster from coordination.py, it keeps the leases. If `kubernetes` is the
+    environment of a service account, a Kubernetes Lease is used. Otherwise, the members vote.
     `leadership` holds further settings of [leadership.ledger].
     """
 
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, control_plane=None, health=QUICK_CHECK,
-                 **leadership):
+                 kubernetes=None, **leadership):
         self.control_plane = control_plane
         # None selects a setting's default.
         times = {name: value for name, value in (("lease", lease and f"{lease:g}s"), ("hold", hold)) if value}
@@ -79,10 +80,12 @@ class Group:
         members = {name: f"127.0.0.1:{free_port()}" for name in NAMES}
         self.sidecars = []
         for name, ledger in zip(NAMES, self.ledgers):
-            sidecar = Sidecar("", workers=WORKERS, prefix=prefix)
+            sidecar = Sidecar("", workers=WORKERS, prefix=prefix, environment=kubernetes)
             sidecar.member, sidecar.peer_port = name, members[name].partition(":")[2]
             sidecar.ledger = ledger
             agreement = {"backend": "control"} if self.control_plane else {"members": members}
+            if kubernetes:
+                agreement = {"backend": "kubernetes"}
             sidecar.body = (
                 toml_table("[node]", {"name": name, "state": str(sidecar.directory / "state")})
                 + (toml_table("[control]", {"endpoints": self.control_plane.endpoints.split(","),
