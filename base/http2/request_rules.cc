@@ -4,6 +4,7 @@
 
 #include <nghttp2/nghttp2.h>
 
+#include "base/byte_scan.h"
 #include "base/bytes.h"
 
 namespace outrider::http2 {
@@ -11,6 +12,11 @@ namespace outrider::http2 {
 namespace {
 bool passes(int (*syntax)(const std::uint8_t*, std::size_t), std::string_view text) {
     return syntax(reinterpret_cast<const std::uint8_t*>(text.data()), text.size()) != 0;
+}
+
+// Of the control characters, a value may contain only tabs (RFC 9110 section 5.5).
+bool has_control_byte(std::string_view value) {
+    return has_byte(value, [](auto c) { return (c < 0x20 && c != '\t') || c == 0x7f; });
 }
 
 // RFC 3986 section 3.1 has this grammar.
@@ -36,7 +42,7 @@ bool is_connection_specific(std::string_view name, std::string_view value) {
 [[gnu::flatten]] bool RequestRules::add_field(std::string_view name, std::string_view value) {
     if (name.starts_with(':')) return !pseudo_ended_ && add_pseudo(name, value);
     pseudo_ended_ = true;
-    if (!passes(nghttp2_check_header_name, name) || !passes(nghttp2_check_header_value, value)) return false;
+    if (!passes(nghttp2_check_header_name, name) || has_control_byte(value)) return false;
     if (name == "host") return add_once(kHost, value) && is_visible_ascii(value);
     if (name == "content-length") {
         if (length_) return false;

@@ -372,6 +372,8 @@ void Session::send() {
         const std::string_view frame(reinterpret_cast<const char*>(bytes), static_cast<std::size_t>(size));
         if (frame == kEmptySettings) {
             write_copy(initial_window_frame(initial_window_.size()));
+        } else if (!literals_.empty() && frame[3] == NGHTTP2_HEADERS) {
+            write_request_head(frame);
         } else {
             write_copy(frame);
         }
@@ -385,6 +387,28 @@ void Session::send() {
     }
     if (nghttp2_session_want_read(session_.get()) == 0 && nghttp2_session_want_write(session_.get()) == 0)
         end();
+}
+
+// Writes a HEADERS frame, and adds the fields that nghttp2 was not given. RFC 9113 section 4.1 has the
+// format.
+void Session::write_request_head(std::string_view frame) {
+    constexpr std::size_t kHeadSize = 9;
+    std::uint32_t id = 0;
+    for (const char byte : frame.substr(5, sizeof id))
+        id = id << 8 | static_cast<std::uint8_t>(byte);
+    const auto literals = literals_.extract(static_cast<std::int32_t>(id));
+    if (!literals) {
+        write_copy(frame);
+        return;
+    }
+
+    require((frame[4] & NGHTTP2_FLAG_END_HEADERS) != 0, "a head with literals fits in one frame");
+    const std::size_t length = frame.size() - kHeadSize + literals.mapped().size();
+    std::string length_and_type;
+    append_big_endian(length_and_type, static_cast<std::uint32_t>(length) << 8 | NGHTTP2_HEADERS);
+    write_copy(length_and_type);
+    write_copy(frame.substr(length_and_type.size()));
+    write_copy(literals.mapped());
 }
 
 void Session::send_ping() {

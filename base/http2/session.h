@@ -16,8 +16,10 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -193,6 +195,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void adjust_initial_window();
     void refill_narrow_window(Stream& stream);
     void send();
+    void write_request_head(std::string_view frame);
 
     // Detaches the stream from nghttp2, which may keep the id for longer. on_stream_closed() follows later.
     void mark_closed(Stream& stream, ErrorCode code);
@@ -207,6 +210,10 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::vector<Stream*> pending_streams_;
     std::vector<http::Field> trailers_;
     std::vector<std::uint32_t> refused_ids_;
+
+    // Holds, by stream id, the fields that complete a queued request's HEADERS frame (literal_fields.h). They
+    // are not kept in the stream, so that a frame is complete even if its stream has closed.
+    std::map<std::int32_t, std::string> literals_;
 
     // Points to the stream whose header block nghttp2 is decoding, or is null.
     Stream* decoding_ = nullptr;

@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/http2/literal_fields.h"
 #include "base/http2/session.h"
 
 namespace outrider::http2 {
@@ -322,7 +323,11 @@ struct Session::Callbacks {
     // Resets a stream whose headers could not be sent, which would otherwise wait forever. For a request's
     // headers, nghttp2 closes the stream itself.
     static int on_frame_not_sent(nghttp2_session* raw, const nghttp2_frame* frame, int, void* user) {
-        if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat == NGHTTP2_HCAT_REQUEST) return 0;
+        if (frame->hd.type != NGHTTP2_HEADERS) return 0;
+        if (frame->headers.cat == NGHTTP2_HCAT_REQUEST) {
+            self(user).literals_.erase(frame->hd.stream_id);
+            return 0;
+        }
         if (Stream* const stream = find(raw, frame->hd.stream_id))
             self(user).submit_reset(*stream, ErrorCode::kInternal);
         return 0;
@@ -388,9 +393,14 @@ void Session::submit_head(Stream& stream) {
         return;
     }
 
+    const std::size_t compressed = count_compressed(fields);
     wire.state.id = std::max(
-        0, nghttp2_submit_request(session_.get(), nullptr, fields.data(), fields.size(), body, &stream));
-    if (wire.state.id == 0) mark_closed(stream, ErrorCode::kRefusedStream);
+        0, nghttp2_submit_request(session_.get(), nullptr, fields.data(), compressed, body, &stream));
+    if (wire.state.id == 0) {
+        mark_closed(stream, ErrorCode::kRefusedStream);
+    } else if (compressed != fields.size()) {
+        literals_.emplace(wire.state.id, encode_literals(fields.subspan(compressed)));
+    }
 }
 
 void Session::submit_interim(Stream& stream, std::string_view lines) {
