@@ -16,6 +16,7 @@
 #include "config/load_control.h"
 #include "config/text/syntax.h"
 #include "control/client/plain_text_advice.h"
+#include "control/client/stream_reader.h"
 #include "control/client/wire.h"
 #include "control/node/storage/backup.h"
 
@@ -23,6 +24,8 @@ namespace outrider::cli {
 namespace {
 
 constexpr Duration kDownloadTimeout = std::chrono::minutes(10);
+// A node sends lines of about 256 KiB.
+constexpr std::size_t kBackupLineBytesMax = std::size_t{4} << 20;
 
 struct SnapshotSave {
     std::vector<std::string> endpoints;  // host:port, tried in order
@@ -63,12 +66,13 @@ class BackupReceiver {
     BackupReceiver(wal::File& file, std::string name) : file_(file), name_(std::move(name)) {}
 
     http::FetchStep take(std::string_view piece) {
-        unparsed_.append(piece);
-        for (std::size_t end = unparsed_.find('\n'); end != std::string::npos; end = unparsed_.find('\n')) {
-            if (!take_line(std::string_view(unparsed_).substr(0, end))) return http::FetchStep::kStop;
-            unparsed_.erase(0, end + 1);
+        lines_.add(piece);
+        while (true) {
+            const auto line = lines_.next();
+            if (!line) parse_error_ = line.error().message;
+            if (line && !*line) return http::FetchStep::kContinue;
+            if (!line || !take_line(**line)) return http::FetchStep::kStop;
         }
-        return http::FetchStep::kContinue;
     }
 
     bool complete() const { return received_a_line_ && remaining_bytes_ == 0; }
@@ -99,7 +103,7 @@ class BackupReceiver {
     wal::File& file_;
     const std::string name_;
     std::uint64_t file_offset_ = 0;
-    std::string unparsed_;
+    client::StreamReader lines_{kBackupLineBytesMax};
     std::string parse_error_;
     std::string write_error_;
     std::uint64_t remaining_bytes_ = 0;
@@ -112,6 +116,7 @@ struct Download {
     std::string endpoint_problem{};
     std::string local_problem{};
     int refusal_status = 0;  // 0 unless refused
+    node::BackupStatus saved{};
 };
 
 Download download(const std::string& endpoint, const std::string& name, const SnapshotSave& save) {
@@ -147,11 +152,11 @@ Download download(const std::string& endpoint, const std::string& name, const Sn
     if (const wal::IoError error = opened.file->sync_data())
         return {.local_problem = fmt::format("cannot sync {}: {}", name, error.text())};
 
-    if (save.cluster_id == 0) return {};
-    const auto backup = node::read_backup(wal::posix_files(), name);
-    if (backup && backup->cluster_id != save.cluster_id)
+    const auto backup = node::scan_backup(wal::posix_files(), name);
+    if (!backup) return {.local_problem = backup.error().message};
+    if (save.cluster_id != 0 && backup->cluster_id != save.cluster_id)
         return {.endpoint_problem = client::kOtherClusterReason};
-    return {};
+    return {.saved = *backup};
 }
 
 // Returns the ID of the control plane to back up, in case the user has listed endpoints of several control
@@ -177,7 +182,7 @@ Result<std::uint64_t> cluster_to_save(const CtlOptions& options, const SnapshotS
     return choice.followed();
 }
 
-Result<void> download_from_any(const SnapshotSave& save, const std::string& name) {
+Result<node::BackupStatus> download_from_any(const SnapshotSave& save, const std::string& name) {
     std::string problems;
     bool unavailable = false;
     bool refused = false;
@@ -186,7 +191,7 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
         const std::string& endpoint = save.endpoints[i];
         const Download outcome = download(endpoint, name, save);
         if (!outcome.local_problem.empty()) return Error{outcome.local_problem};
-        if (outcome.endpoint_problem.empty()) return {};
+        if (outcome.endpoint_problem.empty()) return outcome.saved;
         problems += (problems.empty() ? "" : "; ") + endpoint + ": " + outcome.endpoint_problem;
         advice.on_failure(i, outcome.endpoint_problem);
         if (outcome.refusal_status == 503) {
@@ -206,6 +211,12 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
         "\nNo endpoint could confirm that its data is current. Try again with all nodes in --endpoints.\n"
         "If the majority is permanently lost, use --data DIR to save all the data of a stopped node. --stale "
         "reads from a running node, and may miss its latest writes."};
+}
+
+Result<node::BackupStatus> save_from_directory(const std::string& directory, const std::string& name) {
+    const auto saved = node::save_stopped_node(wal::posix_files(), directory, name);
+    if (!saved) return saved.error();
+    return node::scan_backup(wal::posix_files(), name);
 }
 
 // Returns the file to write: `named`, or its target if `named` is a symbolic link. An existing file is
@@ -286,10 +297,8 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     };
 
     wal::FileSystem& files = wal::posix_files();
-    const auto saved =
-        save.data.empty() ? download_from_any(save, part) : node::save_stopped_node(files, save.data, part);
-    if (!saved) return fail_save(saved.error().message);
-    const auto status = node::read_backup(files, part);
+    const auto status =
+        save.data.empty() ? download_from_any(save, part) : save_from_directory(save.data, part);
     if (!status) return fail_save(status.error().message);
     if (const wal::IoError error = files.rename(part, *target))
         return fail_save(fmt::format("cannot rename {}: {}", part, error.text()));

@@ -97,7 +97,11 @@ class SnapshotWriter {
 // returns that error.
 class SnapshotReader {
   public:
-    SnapshotReader();
+    // With kCheckOnly, the reader holds one record at a time, and the resulting store has no keys. It then
+    // omits one check, which needs all records: that the changes of a revision are numbered without a gap.
+    enum class Records : std::uint8_t { kKeep, kCheckOnly };
+
+    explicit SnapshotReader(Records records = Records::kKeep);
     ~SnapshotReader();
 
     // Reads the next piece, which may have any size. The error names the damaged frame.
@@ -105,6 +109,9 @@ class SnapshotReader {
 
     // Returns the store after the last piece, or an error if the snapshot is incomplete. Call this once.
     Result<std::unique_ptr<Store>> finish();
+
+    // Counts the keys that were read so far, including deleted ones.
+    std::uint64_t keys() const { return keys_; }
 
   private:
     Result<void> read_frame(std::string_view payload);
@@ -116,7 +123,10 @@ class SnapshotReader {
     Result<void> add_record(const Record::Fields& fields, bool same_key);
     Error frame_error(std::string_view what) const;
 
+    const Records records_;
     std::unique_ptr<Store> store_;
+    std::unique_ptr<Record, void (*)(const Record*)> unkept_{nullptr, Record::release};  // the last record
+    std::uint64_t keys_ = 0;
     std::vector<Record*> history_;  // in key order
     std::string error_;
     std::string pending_;

@@ -16,7 +16,7 @@ bool earlier(const Record* a, const Record* b) {
 
 }  // namespace
 
-SnapshotReader::SnapshotReader() : store_(std::make_unique<Store>()) {}
+SnapshotReader::SnapshotReader(Records records) : records_(records), store_(std::make_unique<Store>()) {}
 SnapshotReader::~SnapshotReader() = default;
 
 Error SnapshotReader::frame_error(std::string_view what) const {
@@ -176,7 +176,7 @@ Result<void> SnapshotReader::read_records(std::string_view items) {
 Result<void> SnapshotReader::add_record(const Record::Fields& decoded, bool same_key) {
     KeyIndex& index = store_->index_;
     Record::Fields fields = decoded;
-    Record* before = index.size() > 0 ? index.last() : nullptr;
+    Record* before = index.size() > 0 ? index.last() : unkept_.get();
     if (same_key) {
         if (before == nullptr) return frame_error("the first record has no key");
         fields.key = before->key();
@@ -196,6 +196,12 @@ Result<void> SnapshotReader::add_record(const Record::Fields& decoded, bool same
 
     Record* record = Record::make(fields, same_key ? before : nullptr);
     store_->account_for(same_key ? before : nullptr, *record);
+    if (!same_key) ++keys_;
+    if (records_ == Records::kCheckOnly) {
+        record->set_prev(nullptr);
+        unkept_.reset(record);
+        return {};
+    }
     if (same_key)
         index.replace_last(record);
     else

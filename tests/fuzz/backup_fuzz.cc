@@ -24,6 +24,9 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const auto first = node::read_backup(disk, "backup");
     if (!first || first->revision >= node::kRestoredRevisionMax) return 0;
 
+    const auto scanned = node::scan_backup(disk, "backup");
+    require(scanned.ok() && scanned->keys == first->keys, "a scan agrees with a full read");
+
     config::ControlSettings settings;
     settings.name = "a";
     settings.data = "data";

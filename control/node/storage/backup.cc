@@ -2,10 +2,12 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <optional>
 #include <utility>
 
 #include <fmt/format.h>
 #include <google/protobuf/util/json_util.h>
+#include <openssl/evp.h>
 
 #include "base/random.h"
 #include "base/sha256.h"
@@ -35,7 +37,8 @@ bool begins_etcd_backup(std::string_view bytes) {
 }
 
 // Reads a backup, which is a snapshot file followed by its SHA-256.
-Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
+Result<Loaded> load(wal::FileSystem& files, const std::string& name,
+                    SnapshotParser::Records records = SnapshotParser::Records::kKeep) {
     auto opened = files.open(name, wal::FileSystem::OpenMode::kRead);
     if (opened.error) return failed("open", name, opened.error);
     const wal::File::Count size = opened.file->size();
@@ -43,7 +46,7 @@ Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
     if (size.bytes < Sha256::kBytes) return Error{name + ": too short to be a backup"};
 
     const std::uint64_t end = size.bytes - Sha256::kBytes;
-    SnapshotParser parser;
+    SnapshotParser parser(records);
     Sha256 digest;
     std::string buffer;
     for (std::uint64_t offset = 0; offset < end; offset += buffer.size()) {
@@ -86,7 +89,7 @@ BackupStatus status_of(const Loaded& loaded) {
     out.compacted = store.compacted().value;
     out.applied_index = store.applied_index();
     out.term = loaded.snapshot.head.meta.term.value;
-    out.keys = store.key_count();
+    out.keys = loaded.snapshot.keys;
     out.leases = store.leases().all().size();
     out.bytes = loaded.bytes;
     for (const unsigned char byte : loaded.digest)
@@ -122,6 +125,20 @@ Result<void> check_no_data(wal::FileSystem& files, const std::string& directory)
                  "the new cluster works"};
 }
 
+// Decodes padded base64. Protobuf's JSON parser takes several times as long.
+std::optional<std::string> decode_blob(std::string_view text) {
+    if (text.size() % 4 != 0 || text.size() > INT32_MAX) return std::nullopt;
+    std::string bytes(text.size() / 4 * 3, '\0');
+    const int size =
+        EVP_DecodeBlock(reinterpret_cast<unsigned char*>(bytes.data()),
+                        reinterpret_cast<const unsigned char*>(text.data()), static_cast<int>(text.size()));
+    if (size != static_cast<int>(bytes.size())) return std::nullopt;
+    for (const std::string_view padding : {"=", "=="}) {
+        if (text.ends_with(padding)) bytes.pop_back();
+    }
+    return bytes;
+}
+
 }  // namespace
 
 std::string parent_of(const std::string& path) {
@@ -137,13 +154,26 @@ Result<BackupPiece> parse_backup_line(std::string_view line) {
 
     line.remove_prefix(kBegin.size());
     line.remove_suffix(1);
+    constexpr std::string_view kBlobBegin = "\"blob\":\"";
+    const std::size_t name = line.find(kBlobBegin);
+    if (name == std::string_view::npos) return wrong;
+    const std::size_t begin = name + kBlobBegin.size();
+    const std::size_t end = std::min(line.find('"', begin), line.size());
+    std::optional<std::string> blob = decode_blob(line.substr(begin, end - begin));
+
+    const std::string without_blob = std::string(line.substr(0, begin)).append(line.substr(end));
     control::v3::SnapshotResponse message;
     google::protobuf::util::JsonParseOptions options;
     options.ignore_unknown_fields = true;
-    const auto status =
-        google::protobuf::util::JsonStringToMessage({line.data(), line.size()}, &message, options);
-    if (!status.ok()) return wrong;
-    return BackupPiece{std::move(*message.mutable_blob()), message.remaining_bytes()};
+    if (!blob || !google::protobuf::util::JsonStringToMessage(without_blob, &message, options).ok())
+        return wrong;
+    return BackupPiece{std::move(*blob), message.remaining_bytes()};
+}
+
+Result<BackupStatus> scan_backup(wal::FileSystem& files, const std::string& file) {
+    const auto loaded = load(files, file, SnapshotParser::Records::kCheckOnly);
+    if (!loaded) return loaded.error();
+    return status_of(*loaded);
 }
 
 Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file) {

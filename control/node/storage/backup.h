@@ -48,6 +48,10 @@ std::string parent_of(const std::string& path);
 // data. A backup that passes can be restored.
 Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file);
 
+// Works like read_backup(), but holds only one key at a time. It verifies all checksums, and every rule that
+// needs no more than that (SnapshotReader::Records).
+Result<BackupStatus> scan_backup(wal::FileSystem& files, const std::string& file);
+
 // Writes and syncs `file` as a backup of the stopped node in `directory`, which is only read. Fails if the
 // directory holds no readable data, or if the file cannot be written.
 //

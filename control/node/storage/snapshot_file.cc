@@ -111,7 +111,7 @@ Result<SnapshotParser::Snapshot> SnapshotParser::finish() {
     if (!store) return store.error();
     if ((*store)->applied_index() != head_->meta.index.value)
         return Error{"the header and the state refer to different entries"};
-    return Snapshot{std::move(*head_), std::move(*store)};
+    return Snapshot{std::move(*head_), std::move(*store), reader_.keys()};
 }
 
 }  // namespace outrider::node

@@ -43,12 +43,16 @@ std::optional<raft::LogIndex> parse_snapshot_name(std::string_view name);
 // Rebuilds a store from a snapshot file. After an error in add(), every call returns that error.
 class SnapshotParser {
   public:
+    using Records = store::SnapshotReader::Records;
+    explicit SnapshotParser(Records records = Records::kKeep) : reader_(records) {}
+
     // Reads the next piece, which may have any size. Fails if the file is damaged or has a newer format.
     Result<void> add(std::string_view bytes);
 
     struct Snapshot {
         SnapshotHead head;
         std::unique_ptr<store::Store> store;
+        std::uint64_t keys = 0;
     };
 
     // Returns the snapshot after the last piece. Fails if the file is incomplete, or contradicts its header.

@@ -12,6 +12,7 @@
 
 #include "base/sha256.h"
 #include "control/node/storage/backup.h"
+#include "tests/base/resource_cap.h"
 #include "tests/base/wal/virtual_disk.h"
 #include "tests/control/store/hash_of.h"
 
@@ -629,6 +630,43 @@ TEST_F(StorageTest, ABackupIsRestoredAsAnotherCluster) {
     settings.data = "restored";
     EXPECT_THAT(read_backup(disk_, "backup").error().message, testing::HasSubstr("SHA-256"));
     EXPECT_FALSE(restore_backup(disk_, "backup", settings, 1000).ok());
+}
+
+TEST_F(StorageTest, AScanOfABackupHoldsNoKeysAndFindsDamage) {
+    store::Store store;
+    constexpr std::uint64_t kKeys = 6;
+    for (std::uint64_t index = 1; index <= 4 * kKeys; ++index) {
+        store::Command command;
+        command.request = store::PutRequest{
+            .key = std::to_string(index % kKeys), .value = std::string(1 << 20, 'v'), .lease = {}};
+        store.apply(index, command);
+    }
+    std::string backup = leaders_snapshot(store, {4 * kKeys}, 11);
+    Sha256 digest;
+    digest.add(backup);
+    const Sha256::Digest sum = digest.finish();
+    disk_.put("backup", backup.append(sum.begin(), sum.end()));
+    backup[backup.size() / 2] ^= 1;
+    disk_.put("damaged", backup);
+
+    const ResourceCap cap(12);
+    const Result<BackupStatus> status = scan_backup(disk_, "backup");
+    ASSERT_TRUE(status);
+    EXPECT_EQ(status->keys, kKeys);
+    EXPECT_EQ(status->revision, store.revision().value);
+    EXPECT_FALSE(scan_backup(disk_, "damaged"));
+}
+
+TEST(BackupLine, HasAPieceInPaddedBase64) {
+    const auto parse = [](const std::string& blob) {
+        const auto piece = parse_backup_line(R"({"result":{"remaining_bytes":"7","blob":")" + blob + "}}");
+        return piece ? piece->bytes + std::to_string(piece->remaining_bytes) : "refused";
+    };
+    EXPECT_EQ(parse("YWJj\""), "abc7");
+    EXPECT_EQ(parse("YWI=\""), "ab7");
+    EXPECT_EQ(parse("YQ==\""), "a7");
+    for (const char* blob : {"YQ\"", "Y!==\"", "YWJj"})
+        EXPECT_EQ(parse(blob), "refused") << blob;
 }
 
 TEST_F(StorageTest, ANodeNeverStartsWithAPartOfARestore) {
