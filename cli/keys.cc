@@ -25,6 +25,7 @@
 #include "cli/ctl/run.h"
 #include "config/text/source.h"
 #include "filters/idempotency/rules/key.h"
+#include "filters/idempotency/rules/label.h"
 #include "proxy/reports/key_filter.h"
 
 namespace outrider::cli {
@@ -80,6 +81,35 @@ std::string cell_of(const KeyEntry& entry, const std::string& member) {
     return text.empty() ? "-" : printable(std::string_view(text));
 }
 
+// Holds the results of several lookups, each entry once.
+class FoundEntries {
+  public:
+    void add(const KeyEntry& entry) {
+        const std::string id = entry.value("id", "");
+        if (!by_id_[id].emplace(entry.value("store", ""), entry).second) return;
+        by_key_digest_[entry.value("key_digest", "")].push_back(entry);
+    }
+
+    // Returns the entries whose id is `name`. If there are none, returns those whose idempotency key it is.
+    std::vector<KeyEntry> matching(const std::string& name) const {
+        const auto id = idempotency::parse_digest(name);
+        if (const auto stores = id ? by_id_.find(id->hex()) : by_id_.end(); stores != by_id_.end()) {
+            std::vector<KeyEntry> entries;
+            for (const auto& [store, entry] : stores->second)
+                entries.push_back(entry);
+            return entries;
+        }
+        // JSON cannot hold every key, so the digests are compared.
+        const std::string stored = name.substr(0, idempotency::PackedLabel::kPartMax);
+        const auto entries = by_key_digest_.find(idempotency::client_key_digest(stored).hex());
+        return entries != by_key_digest_.end() ? entries->second : std::vector<KeyEntry>();
+    }
+
+  private:
+    std::map<std::string, std::map<std::string, KeyEntry>> by_id_;  // and then by store
+    std::map<std::string, std::vector<KeyEntry>> by_key_digest_;
+};
+
 // Calls the paths below /idempotency on one sidecar's admin endpoint. Each call blocks.
 class KeysClient {
   public:
@@ -96,6 +126,7 @@ class KeysClient {
             if (!options.store.empty() && name != options.store) continue;
             client.stores_.push_back(name);
             const std::string kind = store.value("kind", "");
+            if (kind == "redis") client.scanned_stores_.insert(name);
             if (kind == "redis" || kind == "postgres") client.has_shared_store_ = true;
         }
         if (!client.stores_.empty()) return client;
@@ -136,8 +167,7 @@ class KeysClient {
     // Returns the entries whose id is `key`. If there are none, returns those whose idempotency key is `key`.
     // Fails if any store fails, because that store may hold another match. `why_absent` gets the reasons that
     // the stores without a match give.
-    Result<std::vector<KeyEntry>> find(const std::string& key,
-                                       std::vector<std::string>* why_absent = nullptr) const {
+    Result<std::vector<KeyEntry>> find(const std::string& key, std::vector<std::string>& why_absent) const {
         std::vector<KeyEntry> matches;
         for (const std::string& store : stores_) {
             const auto found = call("GET", "/idempotency/" + store + "/" + percent_encode(key));
@@ -149,16 +179,42 @@ class KeysClient {
                     matches.push_back(entry);
             } else if (found->status != 404) {
                 return Error{"store " + store + ": " + found->detail()};
-            } else if (why_absent != nullptr) {
+            } else {
                 for (const KeyEntry& reason : found->body.value("reasons", KeyEntry::array())) {
                     const std::string line = reason.value("title", "") + ". " + reason.value("text", "");
-                    if (!contains(*why_absent, line)) why_absent->push_back(line);
+                    if (!contains(why_absent, line)) why_absent.push_back(line);
                 }
             }
         }
         const auto has_other_id = [&](const KeyEntry& entry) { return !iequals(entry.value("id", ""), key); };
         if (!std::ranges::all_of(matches, has_other_id)) std::erase_if(matches, has_other_id);
         return matches;
+    }
+
+    // Adds the entries that have one of `names` as their id or key. `state` limits those found by key, unless
+    // it is empty. Fails if any store fails.
+    Result<void> find_all(const std::vector<std::string>& names, const std::string& state,
+                          FoundEntries& found) const {
+        // The admin endpoint accepts a path and query of 8 KiB.
+        constexpr std::size_t kListBytesMax = 7000;
+        for (const std::string& store : stores_) {
+            // The names share a request only if that saves scans, because each request has a timeout.
+            const std::size_t list_bytes_max = scanned_stores_.contains(store) ? kListBytesMax : 0;
+            for (auto name = names.begin(); name != names.end();) {
+                std::string list = percent_encode(*name);
+                for (++name;
+                     name != names.end() && list.size() + percent_encode(*name).size() < list_bytes_max;
+                     ++name)
+                    list += "," + percent_encode(*name);
+                const auto page = call("GET", "/idempotency/" + store + "?keys=" + list +
+                                                  (state.empty() ? "" : "&state=" + state));
+                if (!page) return page.error();
+                if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
+                for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array()))
+                    found.add(entry);
+            }
+        }
+        return {};
     }
 
     Result<KeyEntry> stored_response(const KeyEntry& entry) const {
@@ -209,6 +265,7 @@ class KeysClient {
     config::HostPort address_;
     Duration timeout_;
     std::vector<std::string> stores_;
+    std::set<std::string> scanned_stores_;  // a search by key scans them
     bool has_shared_store_ = false;
 };
 
@@ -319,7 +376,7 @@ void print_response(const KeyEntry& response) {
 
 int show_entries(const KeysClient& client, const KeysOptions& options) {
     std::vector<std::string> why_absent;
-    auto matches = client.find(options.keys.front(), &why_absent);
+    auto matches = client.find(options.keys.front(), why_absent);
     if (!matches) return keys_failed(matches.error().message);
     if (matches->empty()) {
         report_no_entry(options.keys.front());
@@ -358,26 +415,40 @@ const char* effect_of(const KeysOptions& options) {
                                : "executed; retries will not be executed";
 }
 
+// Searches the keys with an unknown outcome first, which needs no scan of a store. The other entries matter
+// only with --force, or to explain why a key cannot be resolved.
+Result<void> find_to_resolve(const KeysClient& client, const KeysOptions& options, FoundEntries& found) {
+    std::vector<std::string> missing = options.keys;
+    if (!options.force) {
+        if (const auto searched = client.find_all(missing, "unknown", found); !searched) return searched;
+        std::erase_if(missing, [&](const std::string& name) { return !found.matching(name).empty(); });
+    }
+    return client.find_all(missing, "", found);
+}
+
 // Looks up all keys before making any change, so that nothing is changed if one of them is ambiguous.
 int resolve_entries(const KeysClient& client, const KeysOptions& options) {
     if (!options.body.empty() && options.keys.size() > 1)
         return failed("--body is the response to one request; specify only one key");
+
+    FoundEntries found;
+    if (const auto searched = find_to_resolve(client, options, found); !searched)
+        return keys_failed(searched.error().message + "; nothing was changed");
 
     std::vector<std::pair<std::string, KeyEntry>> chosen;
     std::set<std::string> seen;
     bool ambiguous = false;
     int code = 0;
     for (const std::string& key : options.keys) {
-        const auto matches = client.find(key);
-        if (!matches) return keys_failed(matches.error().message + "; nothing was changed");
-        if (matches->empty()) {
+        const std::vector<KeyEntry> matches = found.matching(key);
+        if (matches.empty()) {
             code = report_no_entry(key);
-        } else if (matches->size() > 1) {
+        } else if (matches.size() > 1) {
             ambiguous = true;
             keys_failed(key + " matches several entries:");
-            print_entries(stderr, /*json=*/false, *matches);
+            print_entries(stderr, /*json=*/false, matches);
         } else {
-            const KeyEntry& entry = matches->front();
+            const KeyEntry& entry = matches.front();
             const bool is_new = seen.insert(entry.value("store", "") + "/" + entry.value("id", "")).second;
             if (is_new) chosen.emplace_back(key, entry);
         }

@@ -317,6 +317,35 @@ def test_a_key_lasts_for_its_ttl_and_at_least_until_attempt_end(subject):
         assert (post(sidecar, key).all("idempotent-replayed"), heads(app)) == ([], 2)
 
 
+@every_store
+def test_resolve_prefers_the_only_unknown_outcome_among_the_entries_of_a_key(subject):
+    with endpoints(Turns(SUCCEEDS, closes)) as (app,):
+        sidecar, key = subject.sidecar, fresh_key("a,b")
+        body = keyed_route("refunds", match={"path": "/refund"}) + keyed_body(app.port)
+        assert sidecar.reload(body + subject.store.table())[0] == 200
+        assert post(sidecar, key).status == 201
+        cut(sidecar, key, target="/refund")
+        assert "several entries" in resolve(sidecar, key, "--not-executed", "--force", code=1)
+        resolve(sidecar, key, "--executed")
+        assert [entry["state"] for entry in listed(sidecar) if entry["key"] == key] == ["done", "done"]
+        assert "several entries" in resolve(sidecar, key, "--executed", code=1)
+
+
+@pytest.mark.parametrize("subject", ["redis"], indirect=True)
+def test_resolve_scans_redis_only_for_completed_keys_and_then_once(subject):
+    with endpoints(closes) as (app,):
+        sidecar, redis = subject.serve(app.port), subject.store.redis
+        keys = [cut(sidecar) for _ in range(5)]
+        scans = redis.calls("scan")
+        resolve(sidecar, *keys, "--executed")
+        assert redis.calls("scan") == scans
+        errors = resolve(sidecar, *keys, "absent", "--executed", code=1)
+        assert (errors.count("outcome is known"), errors.count("no entry")) == (5, 1)
+        assert redis.calls("scan") == scans + 1
+        for query in ("keys=", "keys=a,,b", "keys=%zz", "keys=a&route=all"):
+            assert sidecar.admin(f"/idempotency/keys?{query}").status == 400
+
+
 @any_store
 def test_the_commands_cover_all_stores_and_routes(subject):
     with endpoints(closes) as (app,):

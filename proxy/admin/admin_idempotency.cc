@@ -3,6 +3,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <sstream>
 #include <vector>
 
 #include <fmt/format.h>
@@ -277,10 +278,38 @@ void find_by_query(Server& server, const AdminRequest& request, const Admin::Don
     });
 }
 
-bool asks_for_one_key(std::string_view query) {
+// Serves ?keys=. A comma inside a key is percent-encoded.
+void find_several(Server& server, const AdminRequest& request, const Admin::Done& done) {
+    bool is_valid = true;
+    http::for_each_parameter(request.query, [&](std::string_view name, std::optional<std::string_view>) {
+        is_valid = name == "keys" || name == "state";
+        return is_valid;
+    });
+    std::vector<std::string> names;
+    std::istringstream list(query_parameter(request.query, "keys"));
+    for (std::string encoded; std::getline(list, encoded, ',');) {
+        names.push_back(percent_decoded(encoded).value_or(""));
+        is_valid = is_valid && !names.back().empty();
+    }
+    if (!is_valid || names.empty()) {
+        done(admin_problem(
+            400, "?keys takes percent-encoded keys or IDs, and excludes all parameters but ?state"));
+        return;
+    }
+
+    const std::string& name = request.parameters[0];
+    find_entries_of_all(server.stores().find(name), std::move(names),
+                        idempotency::parse_state(query_parameter(request.query, "state")),
+                        [name, done](const Result<KeyPage>& matches) {
+                            done(matches ? json_reply({{"keys", entries_json(name, *matches)}})
+                                         : admin_problem(503, matches.error().message));
+                        });
+}
+
+bool has_parameter(std::string_view query, std::string_view wanted) {
     bool found = false;
     http::for_each_parameter(query, [&](std::string_view name, std::optional<std::string_view>) {
-        found = name == "key";
+        found = name == wanted;
         return !found;
     });
     return found;
@@ -333,8 +362,12 @@ void Admin::list_keys(const AdminRequest& request, const Done& done) {
         return;
     }
 
-    if (asks_for_one_key(request.query)) {
+    if (has_parameter(request.query, "key")) {
         find_by_query(server_, request, done);
+        return;
+    }
+    if (has_parameter(request.query, "keys")) {
+        find_several(server_, request, done);
         return;
     }
     const Result<KeySearch> search = parse_key_search(request.query, server_.loop().wall());

@@ -1,6 +1,7 @@
 #include "proxy/reports/key_search.h"
 
 #include <algorithm>
+#include <map>
 #include <set>
 #include <utility>
 
@@ -23,6 +24,7 @@ struct RunningSearch {
     std::vector<KeyView> found{};
     std::set<idempotency::Digest> seen{};
     std::size_t steps = 0;
+    std::map<std::string, std::size_t> found_per_key{};
 };
 
 void keep_newest_keys(RunningSearch& running) {
@@ -46,8 +48,11 @@ void take_step(const std::shared_ptr<RunningSearch>& running) {
         }
         KeySearch& search = running->search;
         for (KeyView& entry : page->keys) {
-            if (!search.filter.matches(entry)) continue;
-            if (running->seen.insert(entry.id).second) running->found.push_back(std::move(entry));
+            if (!search.filter.matches(entry) || running->seen.contains(entry.id)) continue;
+            if (search.per_key_max != 0 && ++running->found_per_key[entry.label.key] > search.per_key_max)
+                continue;
+            running->seen.insert(entry.id);
+            running->found.push_back(std::move(entry));
         }
         if (search.newest != 0) keep_newest_keys(*running);
 
@@ -62,6 +67,83 @@ void take_step(const std::shared_ptr<RunningSearch>& running) {
     });
 }
 
+// Looks up each name as an id, and then searches for the remaining names as idempotency keys.
+struct RunningLookup : std::enable_shared_from_this<RunningLookup> {
+    RunningLookup(std::weak_ptr<idempotency::Store> in, std::vector<std::string> wanted,
+                  std::optional<KeyPhase> in_phase, std::string of_route,
+                  std::function<void(Result<KeyPage>)> on_done)
+        : store(std::move(in)),
+          names(std::move(wanted)),
+          phase(in_phase),
+          route(std::move(of_route)),
+          done(std::move(on_done)) {}
+
+    std::weak_ptr<idempotency::Store> store;
+    std::vector<std::string> names;  // not yet tried as ids
+    std::optional<KeyPhase> phase;
+    std::string route;
+    std::function<void(Result<KeyPage>)> done;
+    std::vector<std::string> keys;  // not yet searched for
+    KeyPage found;
+
+    void advance() {
+        for (; !names.empty() && !idempotency::parse_digest(names.back()); names.pop_back())
+            keys.push_back(std::move(names.back()));
+        const auto open = store.lock();
+        if (!open) {
+            done(Error{"the store is closed"});
+        } else if (!names.empty()) {
+            open->inspect(*idempotency::parse_digest(names.back()),
+                          std::bind_front(&RunningLookup::on_inspected, shared_from_this()));
+        } else if (!keys.empty()) {
+            search_keys(open, take_search(*open),
+                        std::bind_front(&RunningLookup::on_searched, shared_from_this()));
+        } else {
+            done(std::move(found));
+        }
+    }
+
+    KeySearch take_search(const idempotency::Store& open) {
+        KeySearch search{.query = {.phase = phase, .key = std::nullopt, .cursor = ""},
+                         .filter = {.route = route},
+                         .keys_max = kMatchesMax};
+        if (open.shares_key_searches() && (phase || keys.size() > 1)) {
+            search.query.any_key = std::exchange(keys, {});
+            // One key with many entries must not end the search for the others.
+            search.keys_max = std::numeric_limits<std::size_t>::max();
+            search.per_key_max = kMatchesMax;
+        } else {
+            search.query.key = std::move(keys.back());
+            keys.pop_back();
+        }
+        return search;
+    }
+
+    void on_inspected(Result<KeyView> entry) {
+        if (!entry) {
+            done(entry.error());
+            return;
+        }
+        if (entry->phase == KeyPhase::kAbsent) {
+            keys.push_back(names.back());
+        } else {
+            entry->id = *idempotency::parse_digest(names.back());
+            found.keys.push_back(std::move(*entry));
+        }
+        names.pop_back();
+        advance();
+    }
+
+    void on_searched(Result<KeyPage> page) {
+        if (!page) {
+            done(std::move(page));
+            return;
+        }
+        std::ranges::move(page->keys, std::back_inserter(found.keys));
+        advance();
+    }
+};
+
 std::string ascii_quoted(std::string_view text) {
     return Json(text).dump(-1, ' ', /*ensure_ascii=*/true, Json::error_handler_t::replace);
 }
@@ -75,27 +157,13 @@ void search_keys(const std::shared_ptr<idempotency::Store>& store, KeySearch sea
 
 void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
                   const std::string& route, std::function<void(Result<KeyPage>)> done) {
-    const KeySearch search{.query = {.phase = std::nullopt, .key = name, .cursor = ""},
-                           .filter = {.route = route},
-                           .keys_max = kMatchesMax};
-    const auto by_key = std::make_shared<RunningSearch>(RunningSearch{store, search, std::move(done)});
-    const auto id = idempotency::parse_digest(name);
-    if (!id) {
-        take_step(by_key);
-        return;
-    }
-    store->inspect(*id, [by_key, id](Result<KeyView> entry) {
-        if (!entry) {
-            by_key->done(entry.error());
-            return;
-        }
-        if (entry->phase == KeyPhase::kAbsent) {
-            take_step(by_key);
-            return;
-        }
-        entry->id = *id;
-        by_key->done(KeyPage{.keys = {std::move(*entry)}, .cursor = ""});
-    });
+    std::make_shared<RunningLookup>(store, std::vector{name}, std::nullopt, route, std::move(done))
+        ->advance();
+}
+
+void find_entries_of_all(const std::shared_ptr<idempotency::Store>& store, std::vector<std::string> names,
+                         std::optional<KeyPhase> phase, std::function<void(Result<KeyPage>)> done) {
+    std::make_shared<RunningLookup>(store, std::move(names), phase, "", std::move(done))->advance();
 }
 
 std::string_view cause_text(const KeyView& entry) {

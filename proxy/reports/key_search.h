@@ -9,8 +9,10 @@
 #include <functional>
 #include <limits>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
 #include "filters/idempotency/stores/store.h"
@@ -29,6 +31,9 @@ struct KeySearch {
     // These are soft bounds: the search stops after the step that reaches either of them.
     std::size_t keys_max = 1000;
     std::size_t steps_max = std::numeric_limits<std::size_t>::max();
+
+    // Unless this is 0, the search keeps only this many entries that have the same idempotency key.
+    std::size_t per_key_max = 0;
 };
 
 // Passes the matching entries to `done`, each one once. The page's cursor continues the search, and is empty
@@ -41,6 +46,12 @@ void search_keys(const std::shared_ptr<idempotency::Store>& store, KeySearch sea
 // unless that is empty, and stops at about 100 matches.
 void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
                   const std::string& route, std::function<void(Result<idempotency::KeyPage>)> done);
+
+// Works like find_entries() for each of `names`, and passes all matches in one page. A search by key is
+// limited to `phase`. If the store has to be scanned, all names share one scan.
+void find_entries_of_all(const std::shared_ptr<idempotency::Store>& store, std::vector<std::string> names,
+                         std::optional<idempotency::KeyPhase> phase,
+                         std::function<void(Result<idempotency::KeyPage>)> done);
 
 // Describes an entry as /idempotency/STORE/KEY shows it.
 Json entry_json(const std::string& store, const idempotency::KeyView& entry);

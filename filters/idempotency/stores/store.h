@@ -148,6 +148,10 @@ struct KeyQuery {
 
     // The cursor is empty for the first page, and is then the previous page's KeyPage::cursor.
     std::string cursor;
+
+    // Unless this is empty, a key must be one of these. Only for a store that shares_key_searches(), and not
+    // together with `key`.
+    std::vector<std::string> any_key{};
 };
 
 // One step of a listing. A step does a bounded amount of work, so it may be empty although more steps follow.
@@ -305,7 +309,7 @@ class Store {
     // password fails no request while they last. The main thread calls this.
     virtual void set_passwords(const Passwords& /*passwords*/) {}
 
-    // The admin endpoint calls the next five functions on the main thread. `done` runs later on that thread,
+    // The admin endpoint calls the next functions on the main thread. `done` runs later on that thread,
     // exactly once. An Error says why the store could not answer.
 
     // Looks up one key. A key that does not exist is no error: its view has the phase kAbsent.
@@ -316,6 +320,10 @@ class Store {
 
     // Reads the next page of the keys that match `query`. An invalid cursor is an error.
     virtual void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) = 0;
+
+    // Returns true if a search for a client's key scans the store, so that one listing should serve several
+    // keys (KeyQuery::any_key).
+    virtual bool shares_key_searches() const { return false; }
 
     // Applies an operator's decision about a key. The result is kResolved only after the change is durable.
     virtual void resolve(const Digest& key, const Resolution& resolution,

@@ -29,6 +29,7 @@ class StoreView : public Store {
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
         store_->list(query, std::move(done));
     }
+    bool shares_key_searches() const override { return store_->shares_key_searches(); }
     void resolve(const Digest& key, const Resolution& resolution, ResolveDone done) override {
         store_->resolve(key, resolution, std::move(done));
     }
@@ -237,16 +238,16 @@ class PreviousStoreView final : public StoreView {
         });
     }
 
-    // Only a search for one key looks up the originals of completed copies, because a listing has too many.
+    // Only a search by key looks up the originals of completed copies, because a listing has too many.
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
-        store_->list(query,
-                     [pair = pair_, checks_all = query.key.has_value(), done](const Result<KeyPage>& page) {
-                         if (!page) {
-                             done(page);
-                             return;
-                         }
-                         hide_redundant_copies(*pair, checks_all, *page, done);
-                     });
+        store_->list(query, [pair = pair_, checks_all = query.key || !query.any_key.empty(),
+                             done](const Result<KeyPage>& page) {
+            if (!page) {
+                done(page);
+                return;
+            }
+            hide_redundant_copies(*pair, checks_all, *page, done);
+        });
     }
 };
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <memory>
+#include <set>
 #include <utility>
 
 #include <fmt/format.h>
@@ -34,26 +35,43 @@ bool uses_open_sets(const KeyQuery& query) {
     return !query.key && (query.phase == KeyPhase::kUnknown || query.phase == KeyPhase::kInFlight);
 }
 
+// Returns the different tags of KeyQuery::any_key, sorted.
+std::vector<std::size_t> wanted_tags(const KeyQuery& query) {
+    std::set<std::size_t> tags;
+    for (const std::string& key : query.any_key)
+        tags.insert(redis_tag(key));
+    return {tags.begin(), tags.end()};
+}
+
+// Returns how many sets a listing of open keys scans. In a cluster, each tag has its own.
+std::size_t sets_to_scan(const RedisNames& names, const std::vector<std::size_t>& tags) {
+    return tags.empty() ? names.open_sets() : std::min(names.open_sets(), tags.size());
+}
+
 bool matches(const KeyQuery& query, const PeekedKey& key) {
     const KeyPhase phase = key.view.phase;
     const bool is_in_phase = query.phase.value_or(phase) == phase ||
                              (query.phase == KeyPhase::kUnknown && key.view.needs_review());
-    return phase != KeyPhase::kAbsent && is_in_phase && (!query.key || key.state.label.has_key(*query.key));
+    const auto is_key = [&](const std::string& text) { return key.state.label.has_key(text); };
+    return phase != KeyPhase::kAbsent && is_in_phase && (!query.key || is_key(*query.key)) &&
+           (query.any_key.empty() || std::ranges::any_of(query.any_key, is_key));
 }
 
 Error failure_of(const RedisAnswer& answer) {
     return Error{answer.reply == nullptr ? answer.problem : "Redis sent " + std::string(kRedisNotUnderstood)};
 }
 
-RedisRequest scan_request(const RedisRouter& router, const KeyQuery& query, const RedisCursor& at) {
+RedisRequest scan_request(const RedisRouter& router, const KeyQuery& query,
+                          const std::vector<std::size_t>& tags, const RedisCursor& at) {
     const RedisNames names = router.names();
     const std::string cursor = std::to_string(at.scan);
+    const std::string_view count = tags.empty() ? kScanCount : kScanCountForKey;
     if (uses_open_sets(query))
-        return key_request({"SSCAN", names.open_set(at.part), cursor, "COUNT", kScanCount});
+        return key_request(
+            {"SSCAN", names.open_set(tags.empty() ? at.part : tags[at.part]), cursor, "COUNT", count});
     if (!query.key) {
-        return {
-            .command = redis_command({"SCAN", cursor, "MATCH", names.key_pattern({}), "COUNT", kScanCount}),
-            .slot = router.shards()[at.part]};
+        return {.command = redis_command({"SCAN", cursor, "MATCH", names.key_pattern({}), "COUNT", count}),
+                .slot = router.shards()[at.part]};
     }
     const std::size_t tag = redis_tag(*query.key);
     return {.command =
@@ -194,7 +212,8 @@ void RedisSearch::begin_listing(const KeyQuery& query, const Listed& done) {
 void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Listed& done) {
     const bool scans_sets = redis_search::uses_open_sets(query);
     const std::size_t shards = query.key ? 1 : router_.shards().size();
-    const std::size_t parts = scans_sets ? router_.names().open_sets() : shards;
+    const std::vector<std::size_t> tags = redis_search::wanted_tags(query);
+    const std::size_t parts = scans_sets ? redis_search::sets_to_scan(router_.names(), tags) : shards;
     const std::uint64_t layout = scans_sets || query.key ? 0 : router_.layout();
     if (from.part >= parts || (!query.cursor.empty() && from.layout != layout)) {
         done(Error{"the cluster has changed; start the listing again"});
@@ -204,8 +223,9 @@ void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Lis
     const std::size_t count =
         scans_sets ? std::min<std::size_t>(redis_search::kSetsPerStep, parts - from.part) : 1;
     const auto pages = std::make_shared<std::vector<redis_search::Scanned>>(count);
-    const auto make = [this, query, from](std::size_t i) {
-        return redis_search::scan_request(router_, query, i == 0 ? from : RedisCursor{.part = from.part + i});
+    const auto make = [this, query, tags, from](std::size_t i) {
+        return redis_search::scan_request(router_, query, tags,
+                                          i == 0 ? from : RedisCursor{.part = from.part + i});
     };
     const auto take = [pages](std::size_t i, const RedisAnswer& answer) {
         auto page = answer.reply != nullptr ? read_scan_page(*answer.reply) : std::nullopt;
@@ -219,11 +239,14 @@ void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Lis
     const auto read = [=, this] {
         RedisCursor next = from;
         next.layout = layout;
-        const auto keys = redis_search::take_pages(router_.names(), *pages, next);
+        auto keys = redis_search::take_pages(router_.names(), *pages, next);
         if (!keys) {
             done(keys.error());
             return;
         }
+        if (!tags.empty())
+            std::erase_if(*keys,
+                          [&](const RedisKey& key) { return !std::ranges::binary_search(tags, key.tag); });
         if (scans_sets) open_key_commands_ += count + keys->size();
         read_keys(query, *keys, next.part == parts ? std::string() : next.text(), done);
     };

@@ -5,6 +5,7 @@
 //   * A key's id does not reveal its hash tag, so find() tries each tag.
 //   * A listing by the client's key scans one master. A listing of open keys scans their sets, and any other
 //     listing scans each master. A SCAN can miss the keys of a slot that moves meanwhile.
+//   * A listing by several keys scans once, and reads only the entries that have one of their tags.
 //   * Counting the keys with an unknown outcome reads all open keys. If that takes many commands, the result
 //     is cached in Redis for all sidecars. The more commands it took, the longer it is cached.
 #pragma once

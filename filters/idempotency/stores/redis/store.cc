@@ -122,6 +122,8 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         when_connected([this, query, done] { search_.list(query, counting_errors(done)); });
     }
 
+    bool shares_key_searches() const override { return true; }
+
     void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override {
         find(key, [this, resolution, done](const Result<PeekedKey>& found) {

@@ -100,6 +100,18 @@ TEST(RedisOperator, FindsAKeyInEveryStateByTheClientsKey) {
     EXPECT_EQ(admin.list({{}, "k", {}}), (Ids{digest("k/alice"), digest("k/bob")}));
 }
 
+TEST(RedisOperator, FindsSeveralKeysInOneListing) {
+    const RedisServer server;
+    Operator admin(settings_for(server));
+    for (const std::string key : {"done", "other done"})
+        admin.report(key, completed_with("x"));
+    for (const std::string key : {"cut", "also cut", "other cut"})
+        admin.report(key, Aborted{});
+    const std::vector<std::string> wanted{"done", "cut", "also cut", "none"};
+    EXPECT_EQ(admin.list({{}, {}, {}, wanted}), (Ids{digest("done"), digest("cut"), digest("also cut")}));
+    EXPECT_EQ(admin.list({KeyPhase::kUnknown, {}, {}, wanted}), (Ids{digest("cut"), digest("also cut")}));
+}
+
 TEST(RedisOperator, ResolvesOnlyUnknownOutcomeKeys) {
     const RedisServer server;
     Operator admin(settings_for(server));
