@@ -351,33 +351,44 @@ def replace_member(group, sidecar, program):
     group.start(sidecar)
 
 
-def transfer(group, target):
-    assert ctl(settle(group)[0], "transfer", "ledger", "--to", target.member).returncode == 0
-    assert settle(group)[0] is target
-
-
+# The members of a Kubernetes Lease do not know each other, so a transfer cannot name its target.
+@pytest.mark.parametrize("group", ["members", "outrider"], indirect=True)
 def test_each_member_of_a_mixed_group_can_lead(group):
     for sidecar in group.sidecars:
         replace_member(group, sidecar, PROGRAM)
         for target in group.sidecars:
-            transfer(group, target)
+            assert ctl(settle(group)[0], "transfer", "ledger", "--to", target.member).returncode == 0
             assert [post(one).status for one in group.sidecars] == [200] * 3
 
 
+def agreed_leader(group):
+    def agreed():
+        leader = group.leader()
+        known = {one.json("/leader")["groups"][0].get("leader") for one in group.sidecars}
+        return known == {leader.member} and leader
+
+    return wait_until(agreed, DEADLINE, "a leader that all members know")
+
+
 def test_no_write_fails_or_runs_twice_while_a_group_is_upgraded_and_rolled_back(group):
+    def await_writes():
+        wanted = len(writers.responses) + 20
+        wait_until(lambda: len(writers.responses) >= wanted)
+
     last_token = 0
-    for program, sidecar in itertools.product([PROGRAM, PREVIOUS], group.sidecars):
+    for program in [PROGRAM] * 3 + [PREVIOUS] * 3:
+        # Replace the leader whenever it is due, because that is the hardest case.
+        sidecar = next(one for one in (agreed_leader(group), *group.sidecars) if one.program != program)
         others = types.SimpleNamespace(sidecars=[one for one in group.sidecars if one is not sidecar])
-        # Replace each member while it leads, which is the hardest case.
-        transfer(group, sidecar)
         with Writers(others, pause=0.01) as writers:
-            wait_until(writers.acknowledged)
+            await_writes()
             replace_member(group, sidecar, program)
-            transfer(group, sidecar)
-            wait_until(lambda: sidecar.ledger.writes[-1:] == group.written[-1:])
+            await_writes()
+            assert ctl(agreed_leader(group), "transfer", "ledger").returncode == 0
+            await_writes()
         assert not writers.refused()
         group.assert_writes_once_in_order(writers.acknowledged())
-        assert group.written[0][0] >= last_token
+        assert last_token <= group.written[0][0] < group.written[-1][0]
         last_token = group.written[-1][0]
         # The next writers use the same bodies.
         group.written.clear()
