@@ -1,5 +1,6 @@
 """Tests `key`, `mode = "webhook"` and multipart bodies. Tests that depend on the store run with each kind of
 store."""
+import concurrent.futures
 import contextlib
 import gzip
 import json
@@ -13,7 +14,7 @@ from harness.leadership.ledger_group import Group
 from harness.protocols.grpc_peers import call
 from harness.sidecar import wait_until
 from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, echo, endpoints, heads, resets, status
-from harness.traffic.resources import memory_limit
+from harness.traffic.resources import MIB, memory_limit, peak_memory
 from harness.wire import RawClient
 
 IN_BODY = {"key": ["json:/id"]}
@@ -266,6 +267,27 @@ def test_a_body_whose_values_would_exceed_the_budget_is_not_parsed(tmp_path):
             sidecar_with(store, keyed_body(app.port, WEBHOOK), prefix=memory_limit(tmp_path, 170)) as sidecar:
         problem_of(post(sidecar, body=b"[" + b"1," * (5 << 20) + b"1]"), 503, "busy")
         assert post(sidecar, body=event("small")).status == 202
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.unsanitized
+def test_workers_that_parse_large_bodies_at_once_stay_within_the_memory_limit(tmp_path):
+    def deliver(client, request):
+        return client.request(request[-1:], b"POST").status
+
+    requests = [post_bytes(body=b'{"id":%d,"rows":[%s1]}' % (number, b"10," * 3_700_000))
+                for number in range(3)]
+    with StoreKind("memory") as store, endpoints(SUCCEEDS) as (app,), contextlib.ExitStack() as stack:
+        body = keyed_body(app.port, {**WEBHOOK, "max_request": "16MiB"})
+        sidecar = stack.enter_context(sidecar_with(store, body, workers=3,
+                                                   prefix=memory_limit(tmp_path, 256)))
+        clients = [stack.enter_context(sidecar.client()) for _ in requests]
+        for client, request in zip(clients, requests):
+            client.send(request[:-1])
+        with concurrent.futures.ThreadPoolExecutor(3) as pool:
+            statuses = set(pool.map(deliver, clients, requests))
+        assert 202 in statuses and statuses <= {202, 503}
+        assert peak_memory(sidecar) < 256 * MIB
 
 
 def test_the_leader_reads_the_key_from_a_body_that_a_follower_forwards():

@@ -469,5 +469,57 @@ TEST(Http1Response, RefusesResponseSplitting) {
     }
 }
 
+struct SkippingParser {
+    // Parses all of `bytes`, which must not complete a message.
+    void feed(std::string_view bytes) {
+        for (;;) {
+            const Step step = parser.step(bytes);
+            bytes.remove_prefix(step.consumed);
+            if (step.kind == Step::Kind::kHead || step.kind == Step::Kind::kBody) continue;
+            EXPECT_EQ(step.kind, Step::Kind::kNeedMore);
+            return;
+        }
+    }
+
+    ParserLimits limits;
+    ParserScratch scratch;
+    Http1Parser parser{Http1Parser::Side::kResponse, limits, scratch};
+};
+
+TEST(Http1SkippedBody, ParsedBytesEndTheBodyAtItsLength) {
+    SkippingParser one;
+    one.feed("HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n\r\nab");
+    EXPECT_EQ(one.parser.skippable_bytes(), 299'998u);
+    EXPECT_FALSE(one.parser.skip_body(299'995));
+    EXPECT_FALSE(one.parser.finish());
+    EXPECT_EQ(one.parser.step("xyzHTTP/1.1").consumed, 3u);
+    ASSERT_EQ(one.parser.body().size(), 1u);
+    EXPECT_EQ(one.parser.body()[0], "xyz");
+    EXPECT_EQ(one.parser.skippable_bytes(), 0u);
+    EXPECT_EQ(one.parser.step("HTTP/1.1").kind, Step::Kind::kEnd);
+    EXPECT_EQ(one.parser.body_bytes(), 300'000u);
+}
+
+TEST(Http1SkippedBody, SkippedBytesEndTheBodyAtItsLength) {
+    SkippingParser one;
+    for (int message = 0; message < 2; ++message) {
+        one.feed("HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n\r\n");
+        EXPECT_TRUE(one.parser.skip_body(300'000));
+        EXPECT_EQ(one.parser.step({}).kind, Step::Kind::kEnd);
+        one.parser.reset();
+    }
+}
+
+TEST(Http1SkippedBody, OnlyALargeBodyWithALengthCanBeSkipped) {
+    for (const std::string_view start :
+         {"HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n",
+          "HTTP/1.1 200 OK\r\nContent-Length: 200000\r\n\r\nab",
+          "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\nab", "HTTP/1.1 200 OK\r\n\r\nab"}) {
+        SkippingParser one;
+        one.feed(start);
+        EXPECT_EQ(one.parser.skippable_bytes(), 0u) << start;
+    }
+}
+
 }  // namespace
 }  // namespace outrider::http::http1_parser_test
