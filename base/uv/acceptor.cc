@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <fstream>
 #include <limits>
+#include <utility>
 
 #include <fcntl.h>
 #include <linux/filter.h>
@@ -146,6 +147,11 @@ void set_client_options(int fd) {
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kClientIdleSeconds, sizeof kClientIdleSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &kProbeSeconds, sizeof kProbeSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &kProbes, sizeof kProbes);
+}
+
+bool unlock_buffers(int fd) {
+    const int no_locks = 0;
+    return ::setsockopt(fd, SOL_SOCKET, SO_BUF_LOCK, &no_locks, sizeof no_locks) == 0;
 }
 
 Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, bool check_in_use) {
@@ -293,6 +299,21 @@ bool Acceptor::shed_one() {
     if (fd < 0) return false;
     count_shed(loop_.now());
     return true;
+}
+
+// The buffer must end up unlocked. A locked one would also limit the window's scale, which lasts for the
+// whole connection (RFC 7323, section 2.2).
+void Acceptor::set_narrow_windows(bool narrow) {
+    if (narrow == (usual_buffer_ != 0) || origin_ == SocketOrigin::kInherited || !unlock_buffers(fd_)) return;
+    int bytes = 4096;
+    if (narrow) {
+        socklen_t size = sizeof usual_buffer_;
+        ::getsockopt(fd_, SOL_SOCKET, SO_RCVBUF, &usual_buffer_, &size);
+    } else {
+        bytes = std::exchange(usual_buffer_, 0) / 2;  // the kernel doubles it
+    }
+    ::setsockopt(fd_, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
+    unlock_buffers(fd_);
 }
 
 void Acceptor::refuse_new() {

@@ -44,6 +44,9 @@ Result<void> check_can_listen(const SocketAddress& address);
 // inherit both options. open_listening_socket() calls this itself.
 void set_client_options(int fd);
 
+// Lets the kernel size the socket's buffers again after SO_RCVBUF. Returns false before Linux 5.14.
+bool unlock_buffers(int fd);
+
 // Duplicates a descriptor. The caller owns the copy, which is closed on exec. Fails if no descriptor is free.
 Result<int> share_socket(int fd);
 
@@ -85,6 +88,12 @@ class Acceptor final : private Timer {
     Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from = Descriptors::kShared,
              SocketOrigin origin = SocketOrigin::kOwn);
 
+    // While `narrow` is true, new connections start with a receive window of about 4 KiB instead of 64 KiB,
+    // until TcpStream::fix_receive_buffer_if_near() widens it. A window cannot be taken back, so this is the
+    // only bound on what idle clients can send at once. It needs Linux 5.14, and a socket that is not
+    // inherited.
+    void set_narrow_windows(bool narrow);
+
     // Starts a graceful close: no new handshake begins, and those in progress are still accepted. Call
     // close() a moment later. Closing at once would reset connections in mid-handshake.
     void refuse_new();
@@ -121,6 +130,9 @@ class Acceptor final : private Timer {
     OnAccept on_accept_;
     Descriptors descriptors_;
     SocketOrigin origin_;
+
+    // The socket had this SO_RCVBUF before set_narrow_windows(). It is 0 while the windows are not narrow.
+    int usual_buffer_ = 0;
 };
 
 // Returns a seed for Random from the kernel. It never fails.

@@ -45,6 +45,11 @@ constexpr int kNearClientBuffer = 64 * 1024;
 // twice as much CPU time.
 constexpr int kSmallBuffer = 16 * 1024;
 
+// A usual first window has at least ten packets, so a smaller one comes from Acceptor::set_narrow_windows().
+// A read of kWideningRead bytes has used about half of that window.
+constexpr std::uint32_t kNarrowWindowMax = 14'000;
+constexpr std::size_t kWideningRead = 2048;
+
 // Returns zeros if the kernel does not report the values.
 std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
     std::array<std::uint32_t, SK_MEMINFO_VARS> memory{};
@@ -98,9 +103,22 @@ void TcpStream::fix_receive_buffer_if_near() {
     ::getsockopt(fd(), IPPROTO_TCP, TCP_INFO, &info, &size);
 
     // The round-trip time is 0 for a Unix socket, and may be 0 after a SYN cookie or a retransmitted SYN.
-    if (info.tcpi_rtt == 0 || std::chrono::microseconds(info.tcpi_rtt) >= kNearRoundTrip) return;
+    const bool is_near = info.tcpi_rtt != 0 && std::chrono::microseconds(info.tcpi_rtt) < kNearRoundTrip;
+    if (!is_client_ && info.tcpi_rcv_ssthresh != 0 && info.tcpi_rcv_ssthresh <= kNarrowWindowMax) {
+        receive_window_ = is_near ? Window::kNarrowThenFixed : Window::kNarrowThenGrowing;
+        return;
+    }
+    if (!is_near) return;
     const int bytes = is_client_ ? kNearUpstreamBuffer : kNearClientBuffer;
     ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
+}
+
+// A larger buffer alone would not widen the window, which the kernel has clamped to the first buffer.
+[[gnu::noinline]] void TcpStream::widen_window() {
+    const int window_max = 2 * kNearClientBuffer;
+    ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &kNearClientBuffer, sizeof kNearClientBuffer);
+    ::setsockopt(fd(), IPPROTO_TCP, TCP_WINDOW_CLAMP, &window_max, sizeof window_max);
+    if (std::exchange(receive_window_, Window::kWide) == Window::kNarrowThenGrowing) unlock_buffers(fd());
 }
 
 // A libuv handle cannot move, and always closes its descriptor. So this stream gets a duplicate descriptor.
@@ -115,8 +133,8 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     // bounds the input. A full fixed buffer would stall all streams from a proxy in front of Outrider, and
     // HAProxy 2.6 then opens streams out of order. Before Linux 5.14, this call fails and the size stays
     // fixed.
-    const int no_locks = 0;
-    ::setsockopt(*copy, SOL_SOCKET, SO_BUF_LOCK, &no_locks, sizeof no_locks);
+    unlock_buffers(*copy);
+    if (from.receive_window_ != Window::kWide) receive_window_ = Window::kNarrowThenGrowing;
     bytes_written_ = from.bytes_written_;
     tls_ = std::move(from.tls_);
     if (tls_) tls_->move_to(*this);
@@ -331,6 +349,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         // the owner relies on blocked() to tell whether it may close or reuse the stream.
         if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
+        if (stream->receive_window_ != Window::kWide && data.size() >= kWideningRead) stream->widen_window();
+
         // Only a small read ends kLarge, because the last read of a large body is usually smaller than kRead.
         if (data.size() < kMediumReadMin) {
             stream->last_read_ = ReadSize::kSmall;

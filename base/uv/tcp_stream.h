@@ -49,6 +49,9 @@ class TcpStream {
 
     // Keeps the kernel from growing the receive buffer, if the TCP handshake shows that the peer is near.
     // Call this at most once, right after adopt(). connect() does the same by itself.
+    //
+    // A connection that began with a narrow window (Acceptor::set_narrow_windows()) keeps it until a read
+    // shows that the peer needs more.
     void fix_receive_buffer_if_near();
 
     // connect() gives a near peer this SO_RCVBUF, which the kernel doubles. With 64 KiB, a response of
@@ -308,6 +311,7 @@ class TcpStream {
     int notify_connected();
 
     void socket_connected();
+    void widen_window();
     void poll_input(bool on);
     bool may_read();
     void notify_end(int error);
@@ -397,6 +401,11 @@ class TcpStream {
     enum class ReadSize : std::uint8_t { kSmall, kMedium, kLarge };
     static constexpr std::size_t kMediumReadMin = kRead / 4;
     ReadSize last_read_ = ReadSize::kSmall;
+
+    // Says whether the receive window is still narrow, and then whether its wide buffer will have a fixed
+    // size.
+    enum class Window : std::uint8_t { kWide, kNarrowThenFixed, kNarrowThenGrowing };
+    Window receive_window_ = Window::kWide;
 };
 
 }  // namespace outrider::uv

@@ -7,6 +7,7 @@
 
 #include "base/http2/server_connection.h"
 #include "base/log.h"
+#include "base/process_limits.h"
 #include "config/resources.h"
 #include "proxy/request/exchange.h"
 #include "proxy/server/placement.h"
@@ -14,6 +15,15 @@
 namespace outrider::proxy {
 
 namespace {
+// Returns how many connections may start with the usual receive window. A client can fill that window of 64
+// KiB faster than a worker can evict it. Together, these windows fit into the quarter of the memory limit
+// that the budget leaves free. Few connections are never narrowed, so that a small sidecar stays fast.
+std::int64_t wide_windows_max() {
+    const std::optional<Bytes> limit = memory_limit();
+    if (!limit) return INT64_MAX;
+    return std::max<std::int64_t>(1024, static_cast<std::int64_t>(limit->value / 4 / (64 * 1024)));
+}
+
 // A search for a connection to close samples this many connections of each listener.
 constexpr unsigned kEvictionCandidates = 256;
 // A thorough search samples this many connections. The smaller sample may contain only recently used
@@ -76,6 +86,10 @@ class ClientConnections::Listener final : public http2::ServerHandler {
         acceptor_ = nullptr;
         forget_routes();
     }
+
+    // Acceptor::close() still accepts connections, but keeps the acceptor alive meanwhile.
+    void set_narrow_windows(bool narrow) { acceptor_->set_narrow_windows(narrow); }
+
     // Returns false once a removed listener has lost its last connection.
     bool has_routes() const { return entry_ != nullptr; }
 
@@ -421,6 +435,7 @@ void ClientConnections::on_accept(Listener& listener, int fd) {
     on_descriptor_needed();
     const std::int64_t total =
         placement_.budget.client_connections.fetch_add(1, std::memory_order_relaxed) + 1;
+    listener.set_narrow_windows(total >= wide_windows_max());
     const bool full = total > placement_.max.load(std::memory_order_relaxed) &&
                       !close_idle_connection(kIdleMin, IdleEvictions::Reason::kConnections);
     if (draining_ || stopped_) {

@@ -19,10 +19,11 @@ from harness.clock import DEADLINE
 from harness.faults import links
 from harness.monitoring.exposition import scrape
 from harness.protocols import pki
-from harness.sidecar import Sidecar, app, cluster, listener, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, app, cluster, is_closed, listener, request_bytes, route, wait_until
 from harness.traffic import overload
 from harness.traffic.resilience import Gate
-from harness.traffic.resources import MIB, memory_limit
+from harness.traffic.resources import MIB, memory_limit, raise_open_files
+from harness.traffic.turns import in_one_turn
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.needs("ss"), pytest.mark.realtime]
@@ -136,6 +137,70 @@ def test_connections_that_were_never_busy_together_share_the_limit_of_large_buff
             assert stack.enter_context(sidecar.client()).request(request_bytes()).status == 200
         assert sorted(buffers_of(f"dport = {upstream.port}")) == 8 * [SMALL_BUFFER] + 32 * [UPSTREAM_BUFFER]
         assert len(upstream.connections) == 40
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("keeps_connection", [True, False])
+def test_a_download_takes_the_large_buffer_of_one_idle_connection(keeps_connection):
+    def download():
+        sizes.clear()
+        with contextlib.nullcontext(busy) if keeps_connection else sidecar.client() as client:
+            assert len(client.request(request_bytes("/file")).body) == MIB
+        return sizes[0]
+
+    def script(exchange):
+        if exchange.request.target == b"/file":
+            sizes.extend(buffers_of(f"sport = {exchange.connection.sock.getpeername()[1]}"))
+        exchange.reply(body=bytes(MIB if exchange.request.target == b"/file" else 2))
+
+    sizes = []
+    with app(script=script) as upstream, contextlib.ExitStack() as stack:
+        sidecar = Sidecar(route(cluster="app") + cluster("app", upstream.port, idle_timeout="10m"))
+        sidecar.prefix = memory_limit(sidecar.directory, 64)
+        stack.enter_context(sidecar)
+        *idle, busy = [stack.enter_context(sidecar.client()) for _ in range(41)]
+        assert {client.request(request_bytes()).status for client in idle} == {200}
+        assert download() == SMALL_BUFFER
+        wait_until(lambda: download() == UPSTREAM_BUFFER)
+        assert buffers_of(f"dport = {upstream.port}").count(UPSTREAM_BUFFER) <= 32
+        assert sum(one.closed_by_proxy.is_set() for one in upstream.connections[:40]) == 1
+        assert {client.request(request_bytes()).status for client in idle} == {200}
+
+
+@pytest.mark.needs("namespaces")
+def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_reads():
+    """The sidecar is frozen during the flood, as if it had no CPU time to evict anyone."""
+    if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 14):
+        pytest.skip("before Linux 5.14, a listening socket cannot narrow the first window")
+    raise_open_files()
+    body = bytes(range(256)) * 4096
+    with app() as upstream, contextlib.ExitStack() as stack:
+        sidecar = Sidecar(route(cluster="app", timeout="10m") + cluster("app", upstream.port),
+                          inbound={"header_timeout": "10m"})
+        sidecar.prefix = memory_limit(sidecar.directory, 256)
+        stack.enter_context(sidecar)
+        with contextlib.ExitStack() as crowd:
+            early = [crowd.enter_context(sidecar.client()) for _ in range(1024)]
+            assert early[-1].request(request_bytes()).status == 200
+            uploader, *late = [crowd.enter_context(sidecar.client()) for _ in range(101)]
+            assert late[-1].request(request_bytes()).status == 200
+            with in_one_turn(sidecar):
+                before = overload.memory_of(sidecar, upstream)
+                for client in late:
+                    client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65536)
+                    client.send(request_bytes(fields=[("Cookie", "a" * 31_000)]))
+                assert overload.memory_of(sidecar, upstream) - before < len(late) * 16_000
+            assert {client.response().status for client in late} == {200}
+            assert uploader.request(request_bytes(method="POST", body=body)).body == body
+            port = uploader.sock.getsockname()[1]
+            assert buffers_of(f"sport = {sidecar.port} and dport = {port}") == [CLIENT_BUFFER]
+            assert not any(is_closed(client.sock) for client in early[:10])
+
+        def first_window():
+            with sidecar.client() as client:
+                return send_window(client.sock)
+
+        wait_until(lambda: first_window() > 30_000, what="the usual window after the crowd has left")
 
 
 @pytest.mark.needs("namespaces")
