@@ -35,18 +35,6 @@ constexpr const char* kLimits = " (Outrider's limits are 16 KiB per key and 1.5 
 
 constexpr Duration kCloseTimeout = std::chrono::seconds(1);
 
-// The maximum column width. A wider cell shifts the rest of its own row, so that one long name does not widen
-// all other rows.
-constexpr std::size_t kColumnMax = 80;
-constexpr std::size_t kColumnGap = 2;
-
-// Approximates the width in terminal columns by counting code points.
-std::size_t width_of(std::string_view text) {
-    // In UTF-8, each byte after the first of a code point has the form 10xxxxxx.
-    const auto begins_code_point = [](unsigned char byte) { return (byte & 0xc0) != 0x80; };
-    return static_cast<std::size_t>(std::ranges::count_if(text, begins_code_point));
-}
-
 }  // namespace
 
 CtlRun::CtlRun(const CtlOptions& options)
@@ -138,33 +126,6 @@ void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::funct
         CtlRun run(*options);
         *options->exit_code = run.run([&] { begin(run); });
     });
-}
-
-void Table::add(std::vector<std::string> row) {
-    for (std::string& cell : row)
-        cell = printable(cell);
-    rows_.push_back(std::move(row));
-}
-
-std::string Table::text() const {
-    std::vector<std::size_t> widths(rows_.front().size());
-    for (const auto& row : rows_) {
-        for (std::size_t i = 0; i < row.size(); ++i)
-            if (width_of(row[i]) <= kColumnMax) widths[i] = std::max(widths[i], width_of(row[i]));
-    }
-
-    std::string out;
-    for (const auto& row : rows_) {
-        std::string line;
-        for (std::size_t i = 0; i < row.size(); ++i) {
-            line += row[i];
-            if (i + 1 < row.size())
-                line.append(widths[i] - std::min(widths[i], width_of(row[i])) + kColumnGap, ' ');
-        }
-        line.erase(line.find_last_not_of(' ') + 1);
-        out += line + "\n";
-    }
-    return out;
 }
 
 std::string printable(std::string_view bytes) {

@@ -10,6 +10,7 @@
 #include <string_view>
 #include <vector>
 
+#include "cli/common/table.h"
 #include "cli/ctl/ctl.h"
 #include "control/client/client.h"
 
@@ -107,24 +108,6 @@ class CtlRun {
 
 // Once `command` is parsed, calls `begin` in a run of its own, and sets the exit code.
 void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::function<void(CtlRun&)> begin);
-
-// Aligns columns to their widest cell, with two spaces between them. The first row is the heading.
-class Table {
-  public:
-    explicit Table(std::vector<std::string> heading) : rows_{std::move(heading)} {}
-
-    // A row must not have more cells than the heading. The cells are escaped with printable().
-    void add(std::vector<std::string> row);
-
-    // Returns whether the table has only its heading.
-    bool empty() const { return rows_.size() == 1; }
-
-    // Returns all rows, each with a newline.
-    std::string text() const;
-
-  private:
-    std::vector<std::vector<std::string>> rows_;
-};
 
 // Formats a key or a value for display; bytes that are not printable UTF-8 become \xNN.
 std::string printable(std::string_view bytes);

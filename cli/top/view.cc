@@ -2,13 +2,16 @@
 
 #include <algorithm>
 #include <cstdint>
-#include <ctime>
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 
 #include "base/printable.h"
+#include "base/rfc3339.h"
+#include "base/units.h"
+#include "base/utf8.h"
+#include "cli/common/table.h"
 
 namespace outrider::cli {
 
@@ -22,30 +25,11 @@ constexpr std::size_t kLabelColumns = 10;
 
 // ---- text ----
 
-bool begins_character(char c) {
-    return (static_cast<unsigned char>(c) & 0xC0) != 0x80;
-}
-
-std::size_t columns_of(std::string_view text) {
-    return static_cast<std::size_t>(std::count_if(text.begin(), text.end(), begins_character));
-}
-
-// Returns the first `columns` characters of a UTF-8 text.
-std::string_view clip(std::string_view text, std::size_t columns) {
-    std::size_t end = 0;
-    for (std::size_t used = 0; end < text.size(); ++end) {
-        if (!begins_character(text[end])) continue;
-        if (used == columns) break;
-        ++used;
-    }
-    return text.substr(0, end);
-}
-
 // Breaks at a space where it can, and indents the continuation.
 void add_wrapped(Screen& out, std::string_view text, Tone tone, std::size_t columns) {
     const std::string hanging(std::min(text.find_first_not_of(' '), columns / 4) + 2, ' ');
     for (std::string indent;; indent = hanging) {
-        std::string_view piece = clip(text, columns - indent.size());
+        std::string_view piece = utf8_cut_to_length(text, columns - indent.size());
         const std::size_t space = text.rfind(' ', piece.size());
         if (piece.size() < text.size() && space != std::string_view::npos && space > piece.size() / 2)
             piece = piece.substr(0, space);
@@ -63,26 +47,16 @@ std::uint64_t number_at(const Overview& object, const char* key) {
     return object.at(key).get<std::uint64_t>();
 }
 
-// Returns the seconds from the overview's time to `rfc3339`.
-std::int64_t seconds_until(const Overview& overview, const std::string& rfc3339) {
-    const auto unix_seconds = [](const std::string& text) {
-        std::tm parts{};
-        ::strptime(text.c_str(), "%Y-%m-%dT%H:%M:%SZ", &parts);
-        return ::timegm(&parts);
-    };
-    return unix_seconds(rfc3339) - unix_seconds(text_at(overview, "time"));
+// Returns the seconds from the overview's time to `time`. Throws std::bad_optional_access if either is
+// invalid.
+std::int64_t seconds_until(const Overview& overview, const std::string& time) {
+    return parse_rfc3339(time).value().unix_seconds() -
+           parse_rfc3339(text_at(overview, "time")).value().unix_seconds();
 }
 
 template <typename Number>
 std::string duration_label(Number seconds) {
-    const double s = std::max(0.0, static_cast<double>(seconds));
-    constexpr double kMinute = 60;
-    constexpr double kHour = 60 * kMinute;
-    constexpr double kDay = 24 * kHour;
-    if (s < 1.5 * kMinute) return fmt::format("{:.0f} s", s);
-    if (s < 1.5 * kHour) return fmt::format("{:.0f} min", s / kMinute);
-    if (s < 1.5 * kDay) return fmt::format("{:.0f} h", s / kHour);
-    return fmt::format("{:.0f} days", s / kDay);
+    return rough_duration(std::chrono::seconds(static_cast<std::int64_t>(seconds)));
 }
 
 std::string since_label(const Overview& overview, const std::string& begin) {
@@ -110,25 +84,19 @@ struct TableRow {
     Tone tone = Tone::kPlain;
 };
 
-// `alignments` has '<' or '>' for each column. The first row is the heading. A column is as wide as its
-// longest cell, up to half of the terminal. A line that is too long for the terminal is wrapped later.
+// `alignments` has '<' or '>' for each column. The first row is the heading. A line that is too long for the
+// terminal is wrapped later.
 void add_table(Screen& out, std::string_view alignments, const std::vector<TableRow>& rows,
                std::size_t columns) {
-    std::vector<std::size_t> widths(alignments.size());
-    for (const TableRow& row : rows) {
-        for (std::size_t i = 0; i < row.cells.size(); ++i)
-            widths[i] = std::max(widths[i], std::min(columns_of(row.cells[i]), columns / 2));
-    }
+    Table table(
+        rows.front().cells,
+        {.alignments = std::string(alignments), .column_max = columns / 2, .gap = columns < 80 ? 2U : 3U});
+    for (std::size_t i = 1; i < rows.size(); ++i)
+        table.add(rows[i].cells);
+    const std::vector<std::string> lines = table.lines();
     out.push_back({});
-    for (const TableRow& row : rows) {
-        std::string line;
-        for (std::size_t i = 0; i < row.cells.size(); ++i) {
-            const std::string& cell = row.cells[i];
-            const std::string space(widths[i] - std::min(widths[i], columns_of(cell)), ' ');
-            line += (alignments[i] == '>' ? space + cell : cell + space) + (columns < 80 ? "  " : "   ");
-        }
-        out.push_back({line, &row == &rows.front() ? Tone::kHeading : row.tone});
-    }
+    for (std::size_t i = 0; i < lines.size(); ++i)
+        out.push_back({lines[i], i == 0 ? Tone::kHeading : rows[i].tone});
 }
 
 // ---- the parts ----
@@ -370,7 +338,7 @@ TableRow group_row(const Overview& group) {
     return {{name,
              fmt::format("{}{} for {}", text_at(group, "leader"),
                          group.value("leads", /*default_value=*/false) ? " (this sidecar)" : "",
-                         duration_label(group.at("since_seconds").get<double>())),
+                         duration_label(group.at("since_seconds").get<std::int64_t>())),
              member_list}};
 }
 
@@ -441,6 +409,7 @@ Screen fit_lines(const Screen& lines, std::size_t columns) {
 
 Result<Screen> overview_lines(std::string_view json, std::size_t columns) {
     const std::size_t width = std::max(columns, kColumnsMin);
+    const Error unreadable{"the response is not an overview that this version of Outrider can read"};
     Screen out;
     try {
         const Overview overview = Overview::parse(json);
@@ -457,7 +426,9 @@ Result<Screen> overview_lines(std::string_view json, std::size_t columns) {
         add_members(out, overview, width);
         add_certificates(out, overview, width);
     } catch (const Overview::exception&) {
-        return Error{"the response is not an overview that this version of Outrider can read"};
+        return unreadable;
+    } catch (const std::bad_optional_access&) {
+        return unreadable;
     }
     return fit_lines(out, columns);
 }

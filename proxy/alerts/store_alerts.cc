@@ -9,6 +9,7 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/units.h"
 #include "proxy/alerts/alerts.h"
 #include "proxy/reports/key_search.h"
 
@@ -85,18 +86,20 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
             ? "Raise max_disk, enlarge the disk, or shorten the routes' TTL (`ttl`)."
             : "Raise max_memory, shorten the routes' TTL (`ttl`), or store the keys on disk.";
     if (status.keys_kept_for) {
-        out.push_back({.id = {"store_keys_evicted", store.name},
-                       .what = "Store " + store.name + " is full and keeps keys for only " +
-                               rough_duration(*status.keys_kept_for),
-                       .action = "A later retry is executed again. " + advice,
-                       .details = store.largest_paths});
+        out.push_back(
+            {.id = {"store_keys_evicted", store.name},
+             .what = "Store " + store.name + " is full and keeps keys for only " +
+                     rough_duration(std::chrono::floor<std::chrono::seconds>(*status.keys_kept_for)),
+             .action = "A later retry is executed again. " + advice,
+             .details = store.largest_paths});
     }
     if (status.responses_kept_for) {
-        out.push_back({.id = {"store_responses_evicted", store.name},
-                       .what = "Store " + store.name + " is full and keeps responses for only " +
-                               rough_duration(*status.responses_kept_for),
-                       .action = "A later retry gets 409 instead of the stored response. " + advice,
-                       .details = store.largest_paths});
+        out.push_back(
+            {.id = {"store_responses_evicted", store.name},
+             .what = "Store " + store.name + " is full and keeps responses for only " +
+                     rough_duration(std::chrono::floor<std::chrono::seconds>(*status.responses_kept_for)),
+             .action = "A later retry gets 409 instead of the stored response. " + advice,
+             .details = store.largest_paths});
     }
     // Ignore the forecast until the store is this full, so that a short burst of writes to a nearly empty
     // store raises no alert.

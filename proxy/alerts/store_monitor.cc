@@ -166,14 +166,6 @@ void StoreMonitor::collect(Samples& samples) const {
     }
 }
 
-std::string rough_duration(Duration duration) {
-    const auto seconds = duration / std::chrono::seconds(1);
-    if (duration >= std::chrono::hours(48)) return fmt::format("{} days", seconds / 86'400);
-    if (duration >= std::chrono::hours(2)) return fmt::format("{} hours", seconds / 3600);
-    if (duration >= std::chrono::minutes(2)) return fmt::format("{} minutes", seconds / 60);
-    return seconds == 1 ? "1 second" : fmt::format("{} seconds", seconds);
-}
-
 std::string forecast_text(const idempotency::Shortage& shortage) {
     const std::uint64_t megabytes = shortage.needed_bytes / 1'000'000 + 1;
     const std::string needed =
@@ -181,7 +173,7 @@ std::string forecast_text(const idempotency::Shortage& shortage) {
     if (shortage.full_in == Duration{})
         return fmt::format("the store is full; at this rate it needs {} to keep keys for their TTL", needed);
     return fmt::format("at this rate the store will be full in {}; it needs {} to keep keys for their TTL",
-                       rough_duration(shortage.full_in), needed);
+                       rough_duration(std::chrono::floor<std::chrono::seconds>(shortage.full_in)), needed);
 }
 
 Json store_json(const std::string& name, const idempotency::StoreStatus& status, WallTime now) {

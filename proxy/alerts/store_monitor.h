@@ -53,9 +53,6 @@ class StoreMonitor {
     std::map<std::string, std::shared_ptr<Polled>> stores_;
 };
 
-// Formats a duration with one unit, rounded down, as in "5 hours".
-std::string rough_duration(Duration duration);
-
 // Returns a text such as "at this rate the store is full in 5 hours; it needs 19 GB for its TTL".
 std::string forecast_text(const idempotency::Shortage& shortage);
 
