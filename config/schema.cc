@@ -4,7 +4,8 @@
 
 #include <vector>
 
-#include "base/bytes.h"
+#include <nlohmann/json.hpp>
+
 #include "config/settings/settings.h"
 #include "config/text/field_printer.h"
 
@@ -12,124 +13,97 @@ namespace outrider::config {
 namespace {
 
 using FieldType = PrintedField::Type;
+using JsonSchema = nlohmann::ordered_json;
 
 void visit_defaults(FieldPrinter& printer) {
     Settings settings;
     describe(printer, settings);
 }
 
-std::string json_string(std::string_view text) {
-    return '"' + json_escaped(text) + '"';
-}
-
-// Builds an indented JSON object from values that are already JSON.
-class JsonObject {
-  public:
-    JsonObject& add(std::string_view name, std::string_view value) {
-        text_ += (text_.empty() ? "\n  " : ",\n  ") + json_string(name) + ": ";
-        for (const char c : value) {
-            text_ += c;
-            if (c == '\n') text_ += "  ";
-        }
-        return *this;
-    }
-    std::string text() const { return "{" + text_ + "\n}"; }
-
-  private:
-    std::string text_;
-};
-
-std::string json_strings(const std::vector<std::string>& texts) {
-    std::vector<std::string> quoted;
-    for (const std::string& text : texts)
-        quoted.push_back(json_string(text));
-    return "[" + joined(quoted, ", ") + "]";
-}
-
 // Builds the schema of one table.
 class SchemaWriter final : public FieldPrinter {
   public:
-    // Adds the keywords that describe the visited table.
-    JsonObject& finish(JsonObject& schema, std::string_view type = R"("object")") const {
-        schema.add("type", type).add("additionalProperties", "false");
-        if (!required_.empty()) schema.add("required", json_strings(required_));
-        return schema.add("properties", properties_.text());
+    // Returns the keywords that describe the visited table.
+    JsonSchema keywords() const {
+        JsonSchema schema = {{"type", "object"}, {"additionalProperties", false}};
+        if (!required_.empty()) schema["required"] = required_;
+        schema["properties"] = properties_;
+        return schema;
     }
 
   private:
-    static void add_type(JsonObject& schema, const PrintedField& value, const Notes& notes) {
+    static void add_type(JsonSchema& schema, const PrintedField& value, const Notes& notes) {
+        const JsonSchema string = {{"type", "string"}};
         switch (value.type) {
             case FieldType::kBoolean:
-                schema.add("type", R"("boolean")");
+                schema["type"] = "boolean";
                 break;
             case FieldType::kInteger:
             case FieldType::kNumber:
-                schema.add("type", value.type == FieldType::kInteger ? R"("integer")" : R"("number")");
-                schema.add("minimum", value.min).add("maximum", value.max);
+                schema["type"] = value.type == FieldType::kInteger ? "integer" : "number";
+                schema["minimum"] = JsonSchema::parse(value.min);
+                schema["maximum"] = JsonSchema::parse(value.max);
                 break;
             case FieldType::kString:
-                schema.add("type", R"("string")");
+                schema["type"] = "string";
                 // The value may also be an environment variable instead of one of the allowed words.
                 if (!value.words.empty())
-                    schema.add("anyOf",
-                               R"([{"enum": )" + json_strings(value.words) + R"(}, {"pattern": "\\$\\{"}])");
+                    schema["anyOf"] = {{{"enum", value.words}}, {{"pattern", R"(\$\{)"}}};
                 break;
             case FieldType::kList:
-                schema.add("type", type_of_list(notes));
-                schema.add("minItems", value.min).add("maxItems", value.max);
-                schema.add("items",
-                           notes.numbers ? R"({"type": ["string", "integer"]})" : R"({"type": "string"})");
+                schema["type"] = type_of_list(notes);
+                schema["minItems"] = JsonSchema::parse(value.min);
+                schema["maxItems"] = JsonSchema::parse(value.max);
+                schema["items"] = string;
+                if (notes.numbers) schema["items"]["type"] = {"string", "integer"};
                 break;
             case FieldType::kMap:
-                schema.add("type", R"("object")").add("additionalProperties", R"({"type": "string"})");
+                schema["type"] = "object";
+                schema["additionalProperties"] = string;
                 break;
             case FieldType::kMapOfLists:
-                schema.add("type", R"("object")");
-                schema.add("additionalProperties",
-                           R"({"type": ["string", "array"], "items": {"type": "string"}})");
+                schema["type"] = "object";
+                schema["additionalProperties"] = {{"type", {"string", "array"}}, {"items", string}};
                 break;
         }
     }
 
-    static const char* type_of_list(const Notes& notes) {
-        if (notes.or_boolean != nullptr) return R"(["boolean", "array"])";
-        if (notes.or_string) return R"(["string", "array"])";
-        return R"("array")";
+    static JsonSchema type_of_list(const Notes& notes) {
+        if (notes.or_boolean != nullptr) return {"boolean", "array"};
+        if (notes.or_string) return {"string", "array"};
+        return "array";
     }
 
     void on_value(Key key, const PrintedField& value, const Notes& notes) override {
-        JsonObject schema;
-        schema.add("description", json_string(notes.doc));
+        JsonSchema schema = {{"description", notes.doc}};
         add_type(schema, value, notes);
         if (!notes.required.empty()) {
             required_.emplace_back(key);
         } else if (notes.unset.empty() && value.entries.empty()) {
-            schema.add("default", value.literal);
+            schema["default"] = JsonSchema::parse(value.literal);
         }
-        properties_.add(key, schema.text());
+        properties_[std::string(key)] = std::move(schema);
     }
 
     void on_tables(Key key, const Tables& all, const Notes& notes) override {
         SchemaWriter inner;
         all.add(inner, "");
-        JsonObject schema;
-        JsonObject entry;
-        schema.add("description", json_string(notes.doc));
+        JsonSchema schema = {{"description", notes.doc}};
         if (all.shape == Tables::Shape::kArray) {
-            schema.add("type", R"("array")").add("minItems", std::to_string(all.count.min));
-            schema.add("maxItems", std::to_string(all.count.max)).add("items", inner.finish(entry).text());
+            schema.update({{"type", "array"}, {"minItems", all.count.min}, {"maxItems", all.count.max}});
+            schema["items"] = inner.keywords();
         } else if (all.shape == Tables::Shape::kNamed) {
-            schema.add("type", R"("object")").add("maxProperties", std::to_string(all.count.max));
-            schema.add("additionalProperties", inner.finish(entry).text());
-        } else if (notes.off != nullptr) {
-            inner.finish(schema, R"(["object", "boolean"])").add("not", R"({"const": true})");
+            schema.update({{"type", "object"}, {"maxProperties", all.count.max}});
+            schema["additionalProperties"] = inner.keywords();
         } else {
-            inner.finish(schema);
+            schema.update(inner.keywords());
+            if (notes.off != nullptr)
+                schema.update({{"type", {"object", "boolean"}}, {"not", {{"const", true}}}});
         }
-        properties_.add(key, schema.text());
+        properties_[std::string(key)] = std::move(schema);
     }
 
-    JsonObject properties_;
+    JsonSchema properties_ = JsonSchema::object();
     std::vector<std::string> required_;
 };
 
@@ -165,10 +139,10 @@ class KeyIndexer final : public FieldPrinter {
 std::string json_schema() {
     SchemaWriter writer;
     visit_defaults(writer);
-    JsonObject schema;
-    schema.add("$schema", json_string("http://json-schema.org/draft-07/schema#"));
-    schema.add("title", json_string("The configuration of an outrider sidecar"));
-    return writer.finish(schema).text() + "\n";
+    JsonSchema schema = {{"$schema", "http://json-schema.org/draft-07/schema#"},
+                         {"title", "The configuration of an outrider sidecar"}};
+    schema.update(writer.keywords());
+    return schema.dump(2) + "\n";
 }
 
 const KeyIndex& all_keys() {

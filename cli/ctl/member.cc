@@ -3,6 +3,8 @@
 #include <cstdio>
 #include <map>
 
+#include <nlohmann/json.hpp>
+
 #include "base/bytes.h"
 #include "base/terminal.h"
 #include "cli/ctl/run.h"
@@ -226,12 +228,15 @@ class StatusRun {
         std::string text;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             const auto& reply = results_[i].reply;
-            text += "{\"endpoint\":\"" + json_escaped(endpoints_[i]) + "\",";
+            nlohmann::ordered_json line = {{"endpoint", endpoints_[i]}};
             if (reply.ok()) {
-                text += "\"status\":" + client::to_json(reply.body) + "}\n";
+                line["status"] = nlohmann::ordered_json::parse(client::to_json(reply.body));
             } else {
-                text += "\"error\":\"" + json_escaped(reply.reason) + "\"}\n";
+                line["error"] = reply.reason;
             }
+            text +=
+                line.dump(-1, ' ', /*ensure_ascii=*/false, nlohmann::ordered_json::error_handler_t::replace) +
+                "\n";
         }
         run_.print(text);
     }

@@ -1,6 +1,7 @@
 #include "control/api/errors.h"
 
-#include "base/bytes.h"
+#include <nlohmann/json.hpp>
+
 #include "base/check.h"
 
 namespace outrider::api {
@@ -73,11 +74,10 @@ HttpResponse refusal(Code code, std::string_view error, std::string_view message
     response.status = http_status(code);
     response.code = code;
     response.error = error;
-    response.body = "{\"error\":\"";
-    append_json_escaped(response.body, error);
-    response.body += "\",\"message\":\"";
-    append_json_escaped(response.body, message);
-    response.body += "\",\"code\":" + std::to_string(static_cast<int>(code)) + "}";
+    const nlohmann::ordered_json body = {
+        {"error", error}, {"message", message}, {"code", static_cast<int>(code)}};
+    response.body =
+        body.dump(-1, ' ', /*ensure_ascii=*/false, nlohmann::ordered_json::error_handler_t::replace);
     return response;
 }
 
