@@ -24,7 +24,7 @@ struct TextFormat {
     std::string_view prefix;
     std::size_t bytes;
 
-    std::string write(const Octets& raw) const { return fmt::format("{}{:02x}", prefix, fmt::join(raw, "")); }
+    std::string write(const Octets& raw) const { return std::string(prefix) + to_hex(raw); }
 
     // Returns no bytes if the text has another form.
     Octets read(std::string_view text) const {

@@ -4,6 +4,7 @@
 #include <functional>
 
 #include "base/bytes.h"
+#include "base/utf8.h"
 #include "config/text/diagnostics.h"
 #include "config/text/environment.h"
 #include "config/text/field_printer.h"
@@ -66,9 +67,8 @@ std::string with_file_references(std::string_view toml, const FileReferences& re
             const auto found = written.find({line, column});
             const std::string_view part = rest.substr(0, found == written.end() ? 1 : end_of_string(rest, 0));
             out += found == written.end() ? std::string(part) : toml_string(*found->second);
-            // A column counts code points, so continuation bytes do not count.
-            column +=
-                static_cast<unsigned>(std::ranges::count_if(part, [](char c) { return (c & 0xc0) != 0x80; }));
+            // A column counts code points.
+            column += static_cast<unsigned>(utf8_length(part));
             rest.remove_prefix(part.size());
         }
         out += '\n';

@@ -4,8 +4,7 @@
 #include <map>
 #include <unordered_map>
 
-#include <arpa/inet.h>
-
+#include "base/address.h"
 #include "base/bytes.h"
 #include "base/contains.h"
 #include "base/function_ref.h"
@@ -588,9 +587,7 @@ std::string canonical_host(const std::string& written, const NodeSettings& node)
     if (is_unix_socket(written)) return written;
     std::string host = to_lower(written);
     if (host.ends_with('.')) host.pop_back();
-    char text[INET6_ADDRSTRLEN];
-    if (in6_addr address{}; inet_pton(AF_INET6, host.c_str(), &address) == 1)
-        host = inet_ntop(AF_INET6, &address, text, sizeof text);
+    host = canonical_ip(host);
     constexpr std::string_view kMappedIpv4 = "::ffff:";
     if (host.starts_with(kMappedIpv4)) host.erase(0, kMappedIpv4.size());
 

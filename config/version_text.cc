@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
+#include "base/utf8.h"
 #include "config/old_spellings.h"
 #include "config/rules/catch_all.h"
 #include "config/sections.h"
@@ -193,10 +194,8 @@ std::string shown_value(const std::string& key, const std::string& literal) {
         key.find("headers.") != std::string::npos && carries_credentials(key.substr(key.rfind('.') + 1));
     if (secret && !has_variable(literal)) return "\"***\"";
 
-    std::size_t end = kShownBytesMax;
-    while (end < literal.size() && (literal[end] & 0xc0) == 0x80)
-        ++end;  // keeps UTF-8 whole
-    return end < literal.size() ? literal.substr(0, end) + "..." : literal;
+    if (literal.size() <= kShownBytesMax) return literal;
+    return std::string(utf8_cut_to_bytes(literal, kShownBytesMax)) + "...";
 }
 
 std::string summary_of(const FlatEntry& entry) {

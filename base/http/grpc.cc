@@ -172,17 +172,9 @@ Code code_seen_for(int status) {
 }
 
 std::string percent_encoded(std::string_view text) {
-    std::string out;
+    constexpr std::string_view kAllButPercent = R"( !"#$&'()*+,-./:;<=>?@[\]^_`{|}~)";
     // HTTP/2 forbids whitespace at the ends of a value (RFC 9113 section 8.2.1).
-    for (const char c : trim_ows(text)) {
-        const auto byte = static_cast<unsigned char>(c);
-        if (byte >= ' ' && byte <= '~' && c != '%') {
-            out += c;
-        } else {
-            out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
-        }
-    }
-    return out;
+    return outrider::percent_encoded(trim_ows(text), kAllButPercent);
 }
 
 std::optional<Duration> parse_timeout(std::string_view text) {

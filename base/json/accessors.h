@@ -3,7 +3,6 @@
 // nlohmann::ordered_json.
 #pragma once
 
-#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -43,14 +42,6 @@ const Json& items_of(const Json& value) {
 template <typename Json>
 std::string text_of(const Json& value) {
     return value.is_string() ? value.template get<std::string>() : std::string();
-}
-
-// Returns a text that is safe in a log: at most `bytes_max` bytes, with '?' for all but printable ASCII.
-template <typename Json>
-std::string printable_text_of(const Json& value, std::size_t bytes_max) {
-    std::string text = text_of(value).substr(0, bytes_max);
-    std::replace_if(text.begin(), text.end(), [](char c) { return c < ' ' || c > '~'; }, '?');
-    return text;
 }
 
 // Returns nullopt unless `value` is a boolean.

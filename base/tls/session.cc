@@ -3,12 +3,12 @@
 #include <algorithm>
 #include <utility>
 
-#include <arpa/inet.h>
 #include <openssl/crypto.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
+#include "base/address.h"
 #include "base/contains.h"
 #include "base/tls/caller.h"
 #include "base/tls/context.h"
@@ -38,19 +38,13 @@ const unsigned char* unsigned_bytes(std::string_view text) {
     return reinterpret_cast<const unsigned char*>(text.data());
 }
 
-bool is_ip_address(const std::string& host) {
-    in6_addr ignored{};
-    return ::inet_pton(AF_INET, host.c_str(), &ignored) == 1 ||
-           ::inet_pton(AF_INET6, host.c_str(), &ignored) == 1;
-}
-
 // Certificates and SNI write a fully qualified name without its last dot.
 std::string without_final_dot(const std::string& host) {
     return host.ends_with('.') ? host.substr(0, host.size() - 1) : host;
 }
 
 bool has_host(X509* certificate, const std::string& host, bool wildcards) {
-    if (is_ip_address(host)) return X509_check_ip_asc(certificate, host.c_str(), 0) == 1;
+    if (is_ip_literal(host)) return X509_check_ip_asc(certificate, host.c_str(), 0) == 1;
     const std::string name = without_final_dot(host);
 
     // OpenSSL would let a name with a leading dot match every subdomain.
@@ -385,7 +379,7 @@ Session::Session(Options options, End end, WallTime now)
 
     // SNI carries only DNS names (RFC 6066 section 3).
     std::string name = without_final_dot(options_.server_name);
-    if (!name.empty() && !name.starts_with(kSpiffe) && !is_ip_address(name))
+    if (!name.empty() && !name.starts_with(kSpiffe) && !is_ip_literal(name))
         SSL_ctrl(ssl_, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data());
 }
 

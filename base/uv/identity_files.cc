@@ -2,13 +2,13 @@
 
 #include <algorithm>
 #include <array>
-#include <ctime>
 
 #include <fcntl.h>
 #include <unistd.h>
 
 #include "base/bytes.h"
 #include "base/log.h"
+#include "base/rfc3339.h"
 
 namespace outrider::uv {
 namespace {
@@ -58,14 +58,6 @@ Result<tls::Files> read_pems(const tls::Files& paths) {
     return texts;
 }
 
-std::string utc_text(WallTime time) {
-    const std::time_t seconds = time.unix_seconds();
-    std::tm parts{};
-    std::array<char, 32> text{};
-    std::strftime(text.data(), text.size(), "%FT%TZ", ::gmtime_r(&seconds, &parts));
-    return text.data();
-}
-
 std::string json_of(const std::string& text) {
     if (text.empty()) return "null";
     std::string out = "\"";
@@ -86,7 +78,7 @@ std::string json_of(const tls::Certificate& c) {
     return fmt::format(
         R"({{"subject":{},"issuer":{},"serial":{},"uris":{},"dns_names":{},"not_before":"{}","not_after":"{}"}})",
         json_of(c.subject), json_of(c.issuer), json_of(c.serial), json_of(c.names.uris), json_of(c.names.dns),
-        utc_text(c.not_before), utc_text(c.not_after));
+        rfc3339(c.not_before), rfc3339(c.not_after));
 }
 
 }  // namespace
@@ -145,8 +137,7 @@ Result<void> IdentityFiles::renew() {
                      (*context)->roots().size());
         } else {
             log_info("{}: using the certificate {} of \"{}\", which is valid until {}", owner_,
-                     (*context)->chain().front().serial, (*context)->caller(),
-                     utc_text((*context)->expiry()));
+                     (*context)->chain().front().serial, (*context)->caller(), rfc3339((*context)->expiry()));
         }
     }
     return {};

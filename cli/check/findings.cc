@@ -1,7 +1,6 @@
 #include "cli/check/findings.h"
 
 #include <algorithm>
-#include <ctime>
 #include <map>
 #include <set>
 
@@ -10,6 +9,7 @@
 
 #include "base/alert_table.h"
 #include "base/contains.h"
+#include "base/rfc3339.h"
 #include "base/terminal.h"
 #include "cli/inject/workload.h"
 #include "config/text/syntax.h"
@@ -79,10 +79,8 @@ bool is_starting(const WorkloadSurvey& survey, const AskedPod& pod) {
                 return false;
         }
     }
-    std::tm created{};
-    ::strptime(text_of(at(pod.object, "metadata", "creationTimestamp")).c_str(), "%Y-%m-%dT%H:%M:%SZ",
-               &created);
-    return survey.now.unix_seconds() - ::timegm(&created) < kStartSecondsMax;
+    const auto created = parse_rfc3339(text_of(at(pod.object, "metadata", "creationTimestamp")));
+    return created && survey.now.unix_seconds() - created->unix_seconds() < kStartSecondsMax;
 }
 
 // Returns 0 if the pod has no port with the target's name.

@@ -2,6 +2,7 @@
 
 #include <CLI/CLI.hpp>
 
+#include "base/address.h"
 #include "base/bytes.h"
 #include "base/terminal.h"
 #include "base/uv/acceptor.h"
@@ -20,15 +21,9 @@ constexpr std::size_t kBodyMax = 32 << 20;
 Result<config::HostPort> parse_admin_address(const std::string& text) {
     if (config::is_unix_socket(text)) return config::parse_endpoint(text);
 
-    const std::size_t colon = text.rfind(':');
-    const auto port = colon == std::string::npos ? std::nullopt : parse_decimal(text.substr(colon + 1));
-    if (!port || *port == 0 || *port > UINT16_MAX)
-        return Error{"'" + text + "' is neither host:port nor unix:/path"};
-
-    std::string host = text.substr(0, colon);
-    const bool in_brackets = host.size() > 2 && host.front() == '[';
-    if (in_brackets) host = host.substr(1, host.size() - 2);
-    return config::HostPort{host, static_cast<std::uint16_t>(*port)};
+    const auto address = split_host_port(text);
+    if (!address || address->port == 0) return Error{"'" + text + "' is neither host:port nor unix:/path"};
+    return *address;
 }
 
 std::string check_address(const std::string& text) {

@@ -11,6 +11,7 @@
 #include "base/bytes.h"
 #include "base/ed25519.h"
 #include "base/printable.h"
+#include "base/rfc3339.h"
 #include "base/secret.h"
 #include "base/terminal.h"
 #include "base/uv/acceptor.h"
@@ -68,7 +69,7 @@ class RolloutRun final : private Timer {
 
   private:
     void begin() {
-        arguments_.plan.at = proxy::rfc3339(run_.loop().wall());
+        arguments_.plan.at = rfc3339(run_.loop().wall());
         const std::uint64_t seed = uv::random_seed();
         const Instant now = run_.loop().now();
         if (arguments_.undo_request) {

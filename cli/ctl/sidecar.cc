@@ -3,6 +3,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/address.h"
 #include "base/json/document.h"
 #include "base/printable.h"
 #include "base/terminal.h"
@@ -145,7 +146,7 @@ int mark_endpoint(const SidecarCommand& command, bool avoid) {
 
 std::string check_marked_endpoint(const std::string& text) {
     const auto endpoint = config::parse_host_port(text);
-    return endpoint && config::is_ip_literal(endpoint->host) ? "" : "'" + text + "' is not IP:PORT";
+    return endpoint && is_ip_literal(endpoint->host) ? "" : "'" + text + "' is not IP:PORT";
 }
 
 }  // namespace

@@ -7,6 +7,7 @@
 #include <fmt/ranges.h>
 
 #include "base/bytes.h"
+#include "base/sha256.h"
 #include "cli/inject/sidecar_file.h"
 
 namespace outrider::cli {

@@ -10,6 +10,7 @@
 #include "base/contains.h"
 #include "base/path_pattern.h"
 #include "base/printable.h"
+#include "base/sha256.h"
 #include "base/terminal.h"
 #include "cli/inject/autoscalers.h"
 #include "cli/inject/control.h"

@@ -250,13 +250,6 @@ config::LoadResult parse_sidecar_file(const Workload& workload, const InjectPlan
 
 }  // namespace
 
-std::string short_digest(std::string_view text) {
-    Sha256 hash;
-    hash.add(text);
-    const Sha256::Digest digest = hash.finish();
-    return fmt::format("{:02x}{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2], digest[3]);
-}
-
 SidecarFile write_sidecar_file(const Workload& workload, const InjectPlan& plan) {
     std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n";
     text += service_line(plan.service.empty() ? name_of(workload.object()) : plan.service);

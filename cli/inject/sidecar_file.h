@@ -15,9 +15,6 @@ SidecarFile write_sidecar_file(const Workload& workload, const InjectPlan& plan)
 // Says whether `file` still matches the checksum that write_sidecar_file() gave it.
 bool is_unedited(const std::string& file);
 
-// Returns the first eight hexadecimal digits of the text's SHA-256.
-std::string short_digest(std::string_view text);
-
 // Returns the lines of TOML that the plan's options need in a user-supplied config file, for a message.
 std::string lines_for_options(const InjectPlan& plan);
 

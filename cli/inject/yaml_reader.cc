@@ -10,6 +10,7 @@
 #include <yaml.h>
 
 #include "base/contains.h"
+#include "base/utf8.h"
 
 namespace outrider::cli {
 namespace {
@@ -85,8 +86,7 @@ class YamlReader {
         yaml_parser_set_input_string(&parser_, reinterpret_cast<const unsigned char*>(rest.data()),
                                      rest.size());
         for (std::size_t i = first_byte_; i < text.size(); ++i) {
-            const bool continues_character = (static_cast<unsigned char>(text[i]) & 0xC0) == 0x80;
-            if (!continues_character) offsets_.push_back(i);
+            if (!is_utf8_continuation(text[i])) offsets_.push_back(i);
         }
     }
     YamlReader(const YamlReader&) = delete;

@@ -6,8 +6,7 @@
 #include <string>
 #include <vector>
 
-#include <arpa/inet.h>
-
+#include "base/address.h"
 #include "config/text/suggest.h"
 #include "config/text/syntax.h"
 
@@ -126,14 +125,7 @@ class Checks {
 
     // Normalizes an address, so that [::1] and [0:0::1] compare equal.
     static std::string canonical(const std::string& host) {
-        if (host == "localhost") return "127.0.0.1";
-        in6_addr address{};
-        char text[INET6_ADDRSTRLEN] = "";
-        if (inet_pton(AF_INET6, host.c_str(), &address) == 1 &&
-            inet_ntop(AF_INET6, &address, text, sizeof text) != nullptr) {
-            return text;
-        }
-        return host;
+        return host == "localhost" ? "127.0.0.1" : canonical_ip(host);
     }
 
     // Returns whether two addresses cannot both be bound. A listener on [::] may share its port with an IPv4

@@ -5,6 +5,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/address.h"
 #include "config/rules/validate.h"
 #include "config/text/diagnostics.h"
 #include "config/text/syntax.h"
@@ -107,10 +108,6 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
                                                  " ([node] name, by default the host name)");
 }
 
-bool is_ipv6_host(const std::string& ip) {
-    return ip.find(':') != std::string::npos;
-}
-
 // Returns why other members cannot forward requests to the guarded listener. Returns "" if they can, or if
 // the answer depends on a DNS lookup. A member with an IPv4 address may listen on [::], because an inherited
 // socket on [::] may accept IPv4 too.
@@ -130,7 +127,8 @@ std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& 
         return "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
                "members forward their requests to it, and " +
                in_quotes(node.address) + " does not reach this sidecar";
-    if (host == "0.0.0.0" && is_ipv6_host(member_host) && (!node_is_known || is_ipv6_host(node.address)))
+    if (host == "0.0.0.0" && is_ipv6_literal(member_host) &&
+        (!node_is_known || is_ipv6_literal(node.address)))
         return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
                " accepts only IPv4 and this member is at " + in_quotes(member_host) + "; listen on [::]";
     return {};

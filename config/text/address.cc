@@ -111,10 +111,6 @@ bool is_unix_socket(std::string_view host) {
     return host.starts_with(kUnixSocketPrefix);
 }
 
-bool is_ip_literal(std::string_view host) {
-    return outrider::is_ip_literal(host);
-}
-
 Result<std::string> parse_host(std::string_view text) {
     if (is_ipv6_literal(text)) return std::string(text);
     const auto parts = split_address(text);

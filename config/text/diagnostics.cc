@@ -5,29 +5,12 @@
 #include <utility>
 
 #include "base/bytes.h"
-#include "base/hex.h"
 #include "base/printable.h"
 
 namespace outrider::config {
 namespace {
 
 constexpr std::size_t kQuotedMax = 80;
-
-std::string escape_controls(std::string_view text) {
-    std::string out;
-    out.reserve(text.size());
-    for (const char c : text) {
-        const auto byte = static_cast<unsigned char>(c);
-        if (byte >= 0x20 && byte != 0x7f) {
-            out += c;
-        } else if (c == '\n') {
-            out += "\\n";
-        } else {
-            out += {'\\', 'x', kHexLower[byte >> 4], kHexLower[byte & 15]};
-        }
-    }
-    return out;
-}
 
 }  // namespace
 
@@ -43,12 +26,7 @@ std::string indexed(std::string_view path, std::size_t index) {
 }
 
 std::string printable(std::string_view text) {
-    if (text.size() <= kQuotedMax) return escape_controls(text);
-    std::size_t end = kQuotedMax;
-    // Avoid cutting within a UTF-8 sequence.
-    while (end > 0 && (static_cast<unsigned char>(text[end]) & 0xc0) == 0x80)
-        --end;
-    return escape_controls(text.substr(0, end)) + "...";
+    return printable_text(text, kQuotedMax);
 }
 
 std::string in_quotes(std::string_view text) {
@@ -106,8 +84,8 @@ void Diagnostics::add(Diagnostic::Severity severity, Position at, std::string_vi
                      .file = file_,
                      .line = at.line,
                      .column = at.column,
-                     .key = escape_controls(key),
-                     .reason = escape_controls(reason)});
+                     .key = printable_text(key),
+                     .reason = printable_text(reason)});
 }
 
 Position Diagnostics::position_of(std::string_view key) const {

@@ -32,20 +32,6 @@ Result<std::string> decode_userinfo(std::string_view text) {
     return *out;
 }
 
-// Escapes all but the unreserved characters of RFC 3986 section 2.3, so the result is also safe in TOML.
-std::string encode_userinfo(std::string_view text) {
-    std::string out;
-    for (const char c : text) {
-        const auto byte = static_cast<unsigned char>(c);
-        if (ascii_letter(c) || ascii_digit(c) || std::string_view("-._~").find(c) != std::string_view::npos) {
-            out += c;
-        } else {
-            out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
-        }
-    }
-    return out;
-}
-
 // Reads "user:password" or ":password".
 Result<void> read_credentials(std::string_view text, RedisUrl& out) {
     if (text.find_first_of("@/?#[]") != std::string_view::npos) {
@@ -169,8 +155,8 @@ StoreLogin login_of(const RedisUrl& url) {
 std::string to_string(const RedisUrl& url, Secrets secrets) {
     std::string out = scheme_of(url);
     if (!url.password.empty()) {
-        out += encode_userinfo(url.user) + ":" +
-               (secrets == Secrets::kHide ? kHiddenPassword : encode_userinfo(url.password)) + "@";
+        out += percent_encoded(url.user) + ":" +
+               (secrets == Secrets::kHide ? kHiddenPassword : percent_encoded(url.password)) + "@";
     }
     for (std::size_t i = 0; i < url.hosts.size(); ++i)
         out += (i > 0 ? "," : "") + config::to_string(url.hosts[i]);

@@ -40,9 +40,6 @@ Result<std::string> parse_method(std::string_view text);
 // Accepts a host without a port: IPv4, IPv6 or a DNS name. Optional IPv6 brackets are removed.
 Result<std::string> parse_host(std::string_view text);
 
-// Returns whether `host` is an IPv4 address, or an IPv6 address without brackets.
-bool is_ip_literal(std::string_view host);
-
 // Returns true for "localhost", "::1" and the IPv4 addresses of 127.0.0.0/8.
 bool is_loopback(std::string_view host);
 

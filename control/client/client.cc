@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/address.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/contains.h"
@@ -12,28 +13,6 @@
 
 namespace outrider::client {
 namespace {
-
-struct HostPort {
-    std::string host;  // IPv6 without brackets
-    std::uint16_t port = 0;
-};
-
-Result<HostPort> split_endpoint(const std::string& text) {
-    const Error wrong{"\"" + text + "\" is not host:port"};
-    const std::size_t colon = text.rfind(':');
-    if (colon == std::string::npos || colon == 0) return wrong;
-
-    const auto port = parse_decimal(std::string_view(text).substr(colon + 1));
-    if (!port || *port == 0 || *port > 65'535) return wrong;
-
-    std::string host = text.substr(0, colon);
-    const bool bracketed = host.front() == '[' && host.back() == ']';
-    if (bracketed) host = host.substr(1, host.size() - 2);
-    const bool has_colon = host.find(':') != std::string::npos;
-    if (host.empty() || has_colon != bracketed) return wrong;
-    if (host.find_first_of(" \t\r\n/") != std::string::npos) return wrong;
-    return HostPort{std::move(host), static_cast<std::uint16_t>(*port)};
-}
 
 // Returns true if this gRPC code (0 if the response had none) means that the server has no session API. An
 // etcd, or a proxy in front of it, responds with one of these codes.
@@ -49,7 +28,8 @@ Result<void> check_endpoints(const std::vector<std::string>& endpoints) {
     if (endpoints.size() > kEndpointsMax)
         return Error{"more than " + std::to_string(kEndpointsMax) + " endpoints"};
     for (const std::string& text : endpoints) {
-        if (const auto split = split_endpoint(text); !split) return split.error();
+        const auto split = split_host_port(text);
+        if (!split || split->port == 0) return Error{"\"" + text + "\" is not host:port"};
     }
     return {};
 }
@@ -102,8 +82,8 @@ Client::Client(uv::Loop& loop, ClientOptions options)
 }
 
 void Client::add_endpoint(const std::string& text) {
-    auto split = split_endpoint(text);
-    require(split.ok(), "the endpoints were checked");
+    auto split = split_host_port(text);
+    require(split.has_value(), "the endpoints were checked");
     Endpoint& endpoint = endpoints_.emplace_back();
     endpoint.text = text;
     endpoint.host = std::move(split->host);

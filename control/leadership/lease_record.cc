@@ -2,14 +2,15 @@
 
 #include <algorithm>
 #include <charconv>
-#include <ctime>
 #include <string_view>
 
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/address.h"
 #include "base/json/accessors.h"
 #include "base/json/document.h"
+#include "base/rfc3339.h"
 
 namespace outrider::leadership {
 namespace {
@@ -42,8 +43,13 @@ bool is_within_depth(const LeaseJson& value, int depth) {
 
 // Returns the string under `key`. A long string is truncated rather than ignored, because a Lease whose
 // holder has a long identity would otherwise appear to have no holder.
+//
+// This is not printable_text(), because the result is written back and may be the group's secret. All
+// releases must derive the same bytes, and must read them back unchanged.
 std::string lease_text(const LeaseJson& object, const char* key) {
-    return json::printable_text_of(json::at(object, key), kLeaseTextMax);
+    std::string text = json::text_of(json::at(object, key)).substr(0, kLeaseTextMax);
+    std::ranges::replace_if(text, [](char c) { return c < ' ' || c > '~'; }, '?');
+    return text;
 }
 
 template <typename Number>
@@ -54,29 +60,14 @@ Number decimal_or_zero(std::string_view text) {
 }
 
 void read_lease_address(std::string_view text, LeaseRecord& out) {
-    const std::size_t colon = text.rfind(':');
-    if (colon == std::string_view::npos) return;
-    std::string_view host = text.substr(0, colon);
-    if (host.starts_with('[') && host.ends_with(']')) host = host.substr(1, host.size() - 2);
-    if (host.empty() || host.find_first_not_of("0123456789abcdefABCDEF.:") != std::string_view::npos) return;
-    out.port = decimal_or_zero<std::uint16_t>(text.substr(colon + 1));
-    if (out.port != 0) out.host = host;
+    const auto address = split_host_port(text);
+    if (!address || address->port == 0 || !is_ip_literal(address->host)) return;
+    out.host = address->host;
+    out.port = address->port;
 }
 
 std::string lease_address(const LeaseRecord& record) {
-    if (record.port == 0) return {};
-    const bool ipv6 = record.host.find(':') != std::string::npos;
-    return (ipv6 ? "[" + record.host + "]" : record.host) + ":" + std::to_string(record.port);
-}
-
-// Formats a Kubernetes MicroTime, for which the API server requires exactly six decimals.
-std::string micro_time(WallTime wall) {
-    const std::int64_t micros = std::max<std::int64_t>(wall.unix_micros, 0);
-    const std::time_t seconds = micros / 1'000'000;
-    std::tm utc{};
-    gmtime_r(&seconds, &utc);
-    return fmt::format("{:04}-{:02}-{:02}T{:02}:{:02}:{:02}.{:06}Z", utc.tm_year + 1900, utc.tm_mon + 1,
-                       utc.tm_mday, utc.tm_hour, utc.tm_min, utc.tm_sec, micros % 1'000'000);
+    return record.port == 0 ? "" : to_string(HostPort{record.host, record.port});
 }
 
 // Returns the object under `key`, which is created if it is absent or has another type.
@@ -184,7 +175,7 @@ std::string encode_lease(const LeaseRecord& record, const std::string& name) {
     LeaseJson& spec = lease_table(out, "spec");
     set_or_erase(spec, "holderIdentity", record.holder);
     spec["leaseDurationSeconds"] = std::chrono::ceil<std::chrono::seconds>(record.lease).count();
-    spec["renewTime"] = micro_time(record.renewed);
+    spec["renewTime"] = rfc3339_micros(record.renewed);
     return dump_lease(out);
 }
 

@@ -1,15 +1,16 @@
 #include "control/page/fleet_page.h"
 
 #include <algorithm>
-#include <ctime>
 #include <map>
 #include <span>
 
-#include <fmt/chrono.h>
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/hex.h"
 #include "base/printable.h"
+#include "base/rfc3339.h"
+#include "base/units.h"
 #include "control/rollout/canary_analysis.h"
 
 namespace outrider::page {
@@ -44,8 +45,9 @@ std::string short_message(std::string_view text, std::size_t bytes_max = kShownB
     return message_html(printable_text(text, bytes_max));
 }
 
+// Unlike count_of(), this writes thousands with commas, as the other numbers on the page are.
 std::string plural(std::size_t number, std::string_view noun) {
-    return fmt::format("{} {}{}", rollout::with_commas(number), noun, number == 1 ? "" : "s");
+    return fmt::format("{} {}{}", with_commas(number), noun, number == 1 ? "" : "s");
 }
 
 // Returns a list such as "a, b and 7 more". `total` may exceed the number of `names`.
@@ -54,7 +56,7 @@ std::string abbreviated_list(const std::vector<std::string>& names, std::size_t 
     std::string out;
     for (std::size_t i = 0; i < listed; ++i)
         out += (i == 0 ? "" : ", ") + html_text(names[i]);
-    return total > listed ? out + " and " + rollout::with_commas(total - listed) + " more" : out;
+    return total > listed ? out + " and " + with_commas(total - listed) + " more" : out;
 }
 
 const char* css_class_of(Severity severity) {
@@ -69,10 +71,7 @@ std::string query_of(const FleetContext& context, std::string_view service) {
          {std::pair<const char*, std::string_view>{"prefix", context.prefix}, {"service", service}}) {
         if (value.empty()) continue;
         out += fmt::format("{}{}=", out.empty() ? "?" : "&amp;", name);
-        for (const char c : value.substr(0, kShownBytesMax)) {
-            const bool plain = ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || c == '-';
-            out += plain ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
-        }
+        out += percent_encoded(value.substr(0, kShownBytesMax));
     }
     return out;
 }
@@ -203,8 +202,8 @@ class ServiceList {
             service.sidecars.empty() && service.severity == Severity::kHealthy
                 ? "soft"
                 : css_class_of(service.severity),
-            service_state(service, problems), rollout::with_commas(service.ready),
-            rollout::with_commas(service.sidecars.size()),
+            service_state(service, problems), with_commas(service.ready),
+            with_commas(service.sidecars.size()),
             service.version == 0 ? "local files" : std::to_string(service.version));
 
         std::span<const Fleet::Sidecar> rest = service.sidecars;
@@ -305,8 +304,7 @@ std::pair<const char*, std::string> headline(const Fleet& fleet, const FleetCont
 }
 
 std::string totals(const Fleet& fleet, const FleetContext& context) {
-    const std::string time = fmt::format("As of {:%Y-%m-%d %H:%M:%S} UTC.",
-                                         fmt::gmtime(static_cast<std::time_t>(context.now.unix_seconds())));
+    const std::string time = "As of " + rfc3339(context.now) + ".";
     if (fleet.services.empty() && !context.service.empty()) {
         return fmt::format(
             R"(No service is named <code>{}</code>. See <a href="/fleet{}">all services</a>. {})",
@@ -326,8 +324,8 @@ std::string totals(const Fleet& fleet, const FleetContext& context) {
         vanished += service.vanished_count;
     }
     return fmt::format("{}, {} of {} ready{}. {}", plural(fleet.services.size(), "service"),
-                       rollout::with_commas(ready), plural(sidecars, "sidecar"),
-                       vanished == 0 ? "" : ", " + rollout::with_commas(vanished) + " vanished", time);
+                       with_commas(ready), plural(sidecars, "sidecar"),
+                       vanished == 0 ? "" : ", " + with_commas(vanished) + " vanished", time);
 }
 
 }  // namespace

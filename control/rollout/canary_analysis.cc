@@ -8,6 +8,7 @@
 
 #include "base/alert_table.h"
 #include "base/contains.h"
+#include "base/units.h"
 
 namespace outrider::rollout {
 namespace {
@@ -80,11 +81,6 @@ std::string failing_share(const Tally& tally) {
 }
 
 }  // namespace
-
-std::string with_commas(std::uint64_t number) {
-    return number < 1000 ? std::to_string(number)
-                         : fmt::format("{},{:03}", with_commas(number / 1000), number % 1000);
-}
 
 void CanaryAnalysis::add_report(Reporter& reporter, const Counts& counts) {
     Counts& before = reporter.counts;

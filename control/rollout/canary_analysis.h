@@ -123,7 +123,4 @@ class CanaryAnalysis {
     std::string reason_;
 };
 
-// Formats 3604 as "3,604".
-std::string with_commas(std::uint64_t number);
-
 }  // namespace outrider::rollout

@@ -10,9 +10,11 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
+#include "base/hex.h"
 #include "base/json/accessors.h"
 #include "base/json/document.h"
 #include "base/sha256.h"
+#include "base/utf8.h"
 
 namespace outrider::rollout {
 namespace {
@@ -28,15 +30,9 @@ std::string dump(const Json& value) {
     return value.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
 }
 
-bool is_utf8_continuation(char byte) {
-    return (byte & 0xc0) == 0x80;
-}
-
 // Truncates the line to at most `bytes` bytes without splitting a UTF-8 character.
 std::string cut_line(const std::string& line, std::size_t bytes = kLineBytesMax) {
-    while (bytes > 0 && bytes < line.size() && is_utf8_continuation(line[bytes]))
-        --bytes;
-    return line.substr(0, bytes);
+    return std::string(utf8_cut_to_bytes(line, bytes));
 }
 
 Lines cut_lines(const Lines& lines) {
@@ -266,7 +262,7 @@ void take(const store::KeyValue& key, Stored<T>& out) {
 std::string sha256_of(std::string_view text) {
     Sha256 hash;
     hash.add(text);
-    return fmt::format("{:02x}", fmt::join(hash.finish(), ""));
+    return to_hex(hash.finish());
 }
 
 std::string_view name_of(Health::Application application) {

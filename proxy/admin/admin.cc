@@ -7,6 +7,7 @@
 
 #include <sys/stat.h>
 
+#include "base/address.h"
 #include "base/bytes.h"
 #include "base/callback_scope.h"
 #include "base/cgi_name.h"
@@ -32,8 +33,8 @@ constexpr std::size_t kUnreadBytesMax = 16 << 20;
 constexpr std::size_t kSlowReadersMin = 4;
 
 std::string host_of_authority(std::string_view authority) {
-    return std::string(authority.starts_with('[') ? authority.substr(1, authority.find(']') - 1)
-                                                  : authority.substr(0, authority.find(':')));
+    const auto parts = split_address(authority);
+    return std::string(parts ? parts->host : authority);
 }
 
 // Returns true for localhost and for an IP address. No DNS server decides where these lead.

@@ -6,6 +6,7 @@
 #include <unordered_set>
 #include <utility>
 
+#include "base/address.h"
 #include "base/log.h"
 #include "base/tls/context.h"
 #include "base/uv/acceptor.h"
@@ -78,11 +79,9 @@ JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
                 ++out.left_out;
                 continue;
             }
-            const std::size_t colon = id.rfind(':');
-            std::string ip = id.substr(0, colon);
-            if (ip.front() == '[') ip = ip.substr(1, ip.size() - 2);
-            const auto port = static_cast<std::uint16_t>(std::stoul(id.substr(colon + 1)));
-            if (auto address = uv::SocketAddress::parse(ip, port))
+            const auto split = split_host_port(id);
+            if (!split) continue;
+            if (auto address = uv::SocketAddress::parse(split->host, split->port))
                 out.endpoints.push_back({.id = id, .address = *address, .health = nullptr});
         }
     }
@@ -516,7 +515,7 @@ void Discovery::set_instances(config::DiscoverKind kind, const std::string& serv
     known->unconfirming = unconfirming;
     std::erase_if(*known->instances, [](const auto& instance) {
         const Result<config::HostPort> address = config::parse_host_port(instance.first);
-        return !address || !config::is_ip_literal(address->host);
+        return !address || !is_ip_literal(address->host);
     });
     for (const auto& [name, cluster] : clusters_) {
         if (cluster->service() == known) cluster->refresh_instances();

@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/hex.h"
 #include "base/secret.h"
 #include "base/uv/acceptor.h"
 #include "config/text/source.h"
@@ -174,9 +175,7 @@ http::Fetch Api::watch(const Resource& resource, const std::string& selector, co
                        std::function<void(const std::string& failure, Duration retry_after)> on_end) {
     const auto period = kWatchPeriod + std::chrono::seconds(uv::random_seed() % kWatchPeriod.count());
     // The version is an opaque string from the server, so it must be escaped.
-    std::string escaped;
-    for (const char c : version)
-        escaped += ascii_digit(c) ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+    const std::string escaped = percent_encoded(version);
 
     const auto end = std::make_shared<std::optional<WatchEnd>>();
     http::FetchSink sink;

@@ -6,8 +6,10 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/address.h"
 #include "base/contains.h"
 #include "base/json/accessors.h"
+#include "base/printable.h"
 #include "config/text/syntax.h"
 
 namespace outrider::kubernetes {
@@ -19,7 +21,7 @@ constexpr std::size_t kSliceTextBytesMax = 253;
 constexpr std::size_t kPortsShownMax = 8;
 
 std::string slice_text(const nlohmann::json& value) {
-    return json::printable_text_of(value, kSliceTextBytesMax);
+    return printable_text(json::text_of(value), kSliceTextBytesMax);
 }
 
 bool slice_condition(const nlohmann::json& endpoint, const char* name, bool if_absent) {
@@ -53,7 +55,7 @@ EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
         // Only the first address is used, because the API does not define a meaning for the others.
         const auto& addresses = json::items_of(json::at(endpoint, "addresses"));
         std::string ip = addresses.empty() ? "" : slice_text(addresses.front());
-        if (!config::is_ip_literal(ip)) continue;
+        if (!is_ip_literal(ip)) continue;
         const nlohmann::json& pod = json::at(endpoint, "targetRef");
         const bool ready = slice_condition(endpoint, "ready", /*if_absent=*/true);
         // With publishNotReadyAddresses, even a terminating pod is `ready`.

@@ -9,8 +9,10 @@
 
 #include <fmt/format.h>
 
+#include "base/address.h"
 #include "base/bytes.h"
 #include "base/contains.h"
+#include "base/hex.h"
 #include "base/log.h"
 #include "base/member_timer.h"
 #include "base/secret.h"
@@ -48,8 +50,7 @@ leadership::LeaseElection::Settings lease_election_settings(const ElectionContex
 
     // The group has no configured secret, so the members share one through the Lease. Generate a random
     // secret that this member can write there.
-    for (const char byte : mesh::new_id() + mesh::new_id())
-        out.new_secret += fmt::format("{:02x}", static_cast<unsigned char>(byte));
+    out.new_secret = to_hex(mesh::new_id() + mesh::new_id());
     return out;
 }
 
@@ -115,7 +116,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     }
 
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
-        if (leader.port == 0 || !config::is_ip_literal(leader.host)) return std::nullopt;
+        if (leader.port == 0 || !is_ip_literal(leader.host)) return std::nullopt;
         return config::HostPort{leader.host, leader.port};
     }
 

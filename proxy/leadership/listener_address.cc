@@ -1,5 +1,6 @@
 #include "proxy/leadership/listener_address.h"
 
+#include "base/address.h"
 #include "config/text/syntax.h"
 
 namespace outrider::proxy {
@@ -16,14 +17,14 @@ std::string published_host(const std::string& listener, const std::string& node_
 }
 
 std::string advertised_host(const std::string& listener, const std::string& node_address) {
-    const bool names_machine = config::is_ip_literal(node_address) && !config::is_loopback(node_address);
+    const bool names_machine = is_ip_literal(node_address) && !config::is_loopback(node_address);
     const bool fits = names_machine && is_ipv6(node_address) == is_ipv6(listener);
     return config::is_wildcard(listener) && fits ? node_address : listener;
 }
 
 std::string forwarding_host(const std::string& advertised, const std::string& source,
                             const std::vector<std::string>& resolved) {
-    if (!config::is_ip_literal(advertised)) return source;
+    if (!is_ip_literal(advertised)) return source;
     // Do not use another machine's loopback address, which would connect to this machine instead.
     if (config::is_loopback(advertised) && !config::is_loopback(source)) return source;
     if (!config::is_wildcard(advertised)) return advertised;

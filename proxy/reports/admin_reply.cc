@@ -1,6 +1,5 @@
 #include "proxy/reports/admin_reply.h"
 
-#include <ctime>
 #include <optional>
 
 #include "base/http/message.h"
@@ -38,14 +37,6 @@ std::string query_parameter(std::string_view query, std::string_view name) {
 
 bool wants_html(const AdminRequest& request) {
     return request.accept.find("text/html") != std::string::npos;
-}
-
-std::string rfc3339(WallTime time) {
-    const std::time_t seconds = time.unix_seconds();
-    std::tm parts{};
-    ::gmtime_r(&seconds, &parts);
-    char text[32];
-    return {text, std::strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%SZ", &parts)};
 }
 
 }  // namespace outrider::proxy

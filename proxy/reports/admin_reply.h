@@ -7,6 +7,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/rfc3339.h"
 #include "base/time.h"
 
 namespace outrider::proxy {
@@ -62,8 +63,5 @@ std::string query_parameter(std::string_view query, std::string_view name);
 
 // Returns true if the request's Accept header names text/html.
 bool wants_html(const AdminRequest& request);
-
-// Formats as RFC 3339, in whole seconds and UTC.
-std::string rfc3339(WallTime time);
 
 }  // namespace outrider::proxy

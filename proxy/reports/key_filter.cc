@@ -1,10 +1,9 @@
 #include "proxy/reports/key_filter.h"
 
-#include <ctime>
-
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/path_pattern.h"
+#include "base/rfc3339.h"
 #include "base/units.h"
 #include "filters/idempotency/stores/store.h"
 #include "proxy/reports/admin_reply.h"
@@ -12,34 +11,6 @@
 namespace outrider::proxy {
 
 namespace {
-
-// Returns the seconds by which an offset such as "Z" or "+02:00" is ahead of UTC.
-std::optional<std::int64_t> utc_offset_seconds(std::string_view text) {
-    if (text == "Z") return 0;
-    if (text.size() != 6 || (text[0] != '+' && text[0] != '-') || text[3] != ':') return std::nullopt;
-    const auto hours = parse_decimal(text.substr(1, 2));
-    const auto minutes = parse_decimal(text.substr(4));
-    if (!hours || !minutes || *hours > 23 || *minutes > 59) return std::nullopt;
-    return (text[0] == '-' ? -60 : 60) * static_cast<std::int64_t>(*hours * 60 + *minutes);
-}
-
-// Ignores a fraction of a second. The offset is required, because the operator and the sidecar may be in
-// different time zones.
-std::optional<WallTime> parse_rfc3339(const std::string& text) {
-    std::tm parts{};
-    const char* const end = ::strptime(text.c_str(), "%Y-%m-%dT%H:%M:%S", &parts);
-    if (end == nullptr) return std::nullopt;
-    const WallTime local{static_cast<std::int64_t>(::timegm(&parts)) * 1'000'000};
-
-    // strptime() also accepts February 31.
-    std::string_view rest = std::string_view(text).substr(static_cast<std::size_t>(end - text.c_str()));
-    if (rfc3339(local) != text.substr(0, text.size() - rest.size()) + "Z") return std::nullopt;
-    if (rest.starts_with('.'))
-        rest.remove_prefix(std::min(rest.find_first_not_of("0123456789", 1), rest.size()));
-    const auto offset = utc_offset_seconds(rest);
-    if (!offset) return std::nullopt;
-    return WallTime{local.unix_micros - *offset * 1'000'000};
-}
 
 bool is_status_or_class(std::string_view text) {
     return text.size() == 3 && text[0] >= '2' && text[0] <= '9' &&

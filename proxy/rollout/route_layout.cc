@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/address.h"
 #include "base/contains.h"
 #include "base/path_pattern.h"
 #include "base/random.h"
@@ -70,7 +71,8 @@ class RedirectWalk {
 
   private:
     static std::string host_name(const config::RedirectSettings& to) {
-        return to.host.substr(0, to.host.rfind(':'));
+        const auto parts = split_address(to.host);
+        return parts && parts->port ? to.host.substr(0, to.host.rfind(':')) : to.host;
     }
 
     static std::string below(std::string prefix, const std::string& rest) {

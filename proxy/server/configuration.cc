@@ -356,10 +356,7 @@ bool Configuration::would_change_settings(const std::string& text) const {
 }
 
 std::string Configuration::file_checksum() const {
-    Sha256 hash;
-    hash.add(local_config_.text);
-    const Sha256::Digest digest = hash.finish();
-    return fmt::format("{:02x}{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2], digest[3]);
+    return short_digest(local_config_.text);
 }
 
 std::vector<std::string> Configuration::pending_restart() const {

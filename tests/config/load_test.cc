@@ -385,6 +385,15 @@ TEST(ConfigLoad, ReasonsAreOnePrintableLine) {
     }
 }
 
+// The admin API and rollouts pass on a diagnostic's key and reason without printing the whole line.
+TEST(ConfigLoad, KeysAndReasonsEscapeC1AndBidiControls) {
+    const LoadResult result =
+        parse_text("\"a\\u009b\" = 1\n[node]\naddress = \"b\\u202e\"\n" + smallest_file());
+    ASSERT_THAT(result.diagnostics, SizeIs(2));
+    EXPECT_THAT(result.diagnostics[0].key, HasSubstr(R"(a\xc2\x9b)"));
+    EXPECT_THAT(result.diagnostics[1].reason, HasSubstr(R"(b\xe2\x80\xae)"));
+}
+
 class TemporaryFile {
   public:
     explicit TemporaryFile(const std::string& text) {

@@ -3,6 +3,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/address.h"
 #include "base/check.h"
 #include "config/text/syntax.h"
 #include "proxy/kubernetes/endpoint_slices.h"
@@ -27,7 +28,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
             require(slices.merge().addresses == merged.addresses, "a second merge gives the same addresses");
             for (const std::string& text : merged.addresses) {
                 const auto address = config::parse_host_port(text);
-                require(address && config::is_ip_literal(address->host), "an address is ip:port");
+                require(address && is_ip_literal(address->host), "an address is ip:port");
             }
         }
     }

@@ -15,7 +15,6 @@
 #include "cli/demo/ledger/ledger_command.h"
 
 #include <cerrno>
-#include <charconv>
 #include <csignal>
 #include <cstdlib>
 #include <fstream>
@@ -28,6 +27,7 @@
 #include <sys/file.h>
 #include <unistd.h>
 
+#include "base/address.h"
 #include "base/log.h"
 #include "base/units.h"
 #include "cli/demo/ledger/ledger_server.h"
@@ -104,15 +104,9 @@ class Journal {
 Result<uv::SocketAddress> parse_listen(const std::string& text) {
     if (text.starts_with("unix:")) return uv::SocketAddress::parse(text, 0);
     const Error wrong{"'" + text + "' is not an address to listen on, such as 127.0.0.1:3000 or [::1]:3000"};
-    const std::size_t colon = text.rfind(':');
-    if (colon == std::string::npos) return wrong;
-    std::string ip = text.substr(0, colon);
-    if (ip.size() >= 2 && ip.front() == '[' && ip.back() == ']') ip = ip.substr(1, ip.size() - 2);
-    std::uint16_t port = 0;
-    const char* const end = text.data() + text.size();
-    const auto [stop, error] = std::from_chars(text.data() + colon + 1, end, port);
-    if (error != std::errc() || stop != end) return wrong;
-    auto address = uv::SocketAddress::parse(ip, port);
+    const auto split = split_host_port(text);
+    if (!split) return wrong;
+    auto address = uv::SocketAddress::parse(split->host, split->port);
     return address ? std::move(address) : Result<uv::SocketAddress>(wrong);
 }
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/address.h"
 #include "base/sha256.h"
 #include "base/tls/preshared_key.h"
 
@@ -86,7 +87,7 @@ PeerTls::Verdict PeerTls::check(const proto::Frame& frame, const Channel& channe
 }
 
 std::string PeerTls::dns_name(const config::HostPort& peer) const {
-    if (!config::is_ip_literal(peer.host)) return peer.host;
+    if (!is_ip_literal(peer.host)) return peer.host;
     const auto it = std::ranges::find_if(peers, [&](const auto& entry) { return entry.second == peer; });
     return it != peers.end() ? it->first : std::string();
 }

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/address.h"
 #include "base/backoff.h"
 #include "base/log.h"
 #include "base/secret.h"
@@ -102,7 +103,7 @@ void Peers::dial(raft::NodeId id) {
     Peer* peer = find(id);
     if (closing_ || peer == nullptr || !peer->is_member || peer->resolving) return;
     if (peer->link != nullptr || peer->dialling != nullptr) return;
-    if (config::is_ip_literal(peer->address.host)) {
+    if (is_ip_literal(peer->address.host)) {
         connect(*peer, peer->address.host);
         return;
     }

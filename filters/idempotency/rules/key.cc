@@ -4,8 +4,7 @@
 #include <cstring>
 #include <vector>
 
-#include <arpa/inet.h>
-
+#include "base/address.h"
 #include "base/bytes.h"
 #include "base/hex.h"
 #include "base/http_syntax.h"
@@ -247,14 +246,7 @@ bool operator==(const Digest& a, const Digest& b) {
 }
 
 std::string Digest::hex() const {
-    std::string out(2 * kSize, '0');
-    char* digit = out.data();
-    for (const std::uint8_t byte : bytes) {
-        digit[0] = kHexLower[byte >> 4];
-        digit[1] = kHexLower[byte & 15];
-        digit += 2;
-    }
-    return out;
+    return to_hex(bytes);
 }
 
 std::optional<Digest> parse_digest(std::string_view hex) {
@@ -321,21 +313,15 @@ Digest key_digest(std::span<const ScopeValue> scope, std::string_view key_namesp
 
 namespace {
 
-bool is_address(int family, std::string_view text) {
-    in6_addr ignored{};
-    return inet_pton(family, std::string(text).c_str(), &ignored) == 1;
-}
-
 // Returns the authority without its port, or an empty string if it is localhost or an IP address.
 std::string_view name_in(std::string_view authority) {
     // X-Forwarded-Host may have an IPv6 address without brackets.
-    if (is_address(AF_INET6, authority)) return {};
+    if (is_ipv6_literal(authority)) return {};
     const std::size_t colon = authority.find_last_not_of("0123456789");
     const bool has_port = colon != std::string_view::npos && authority[colon] == ':';
     const std::string_view host = has_port ? authority.substr(0, colon) : authority;
-    if (host.starts_with('[') && is_address(AF_INET6, host.substr(1, host.find_first_of("%]") - 1)))
-        return {};
-    return host == "localhost" || is_address(AF_INET, host) ? std::string_view() : host;
+    if (host.starts_with('[') && is_ipv6_literal(host.substr(1, host.find_first_of("%]") - 1))) return {};
+    return host == "localhost" || is_ipv4_literal(host) ? std::string_view() : host;
 }
 
 // Lists the host names in `hosts`, skipping addresses and repetitions of the first name.

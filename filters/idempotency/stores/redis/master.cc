@@ -1,5 +1,6 @@
 #include "filters/idempotency/stores/redis/master.h"
 
+#include "base/address.h"
 #include "base/contains.h"
 #include "base/secret.h"
 #include "base/uv/tcp_stream.h"
@@ -80,12 +81,10 @@ tls::Options RedisMaster::tls_for(const config::StoreSettings& settings,
                                   const config::HostPort& server) const {
     if (!settings.url.tls) return {};
 
-    const auto is_ip = [](const config::HostPort& address) {
-        return uv::SocketAddress::parse(address.host, address.port).ok();
-    };
     // If the url has a single host name and this server is an IP address, verify that name. A managed Redis
     // Cluster has a certificate only for the name, but redirects to IP addresses.
-    const bool one_name = seeds_.size() == 1 && !is_ip(seeds_.front()) && is_ip(server);
+    const bool one_name =
+        seeds_.size() == 1 && !is_ip_literal(seeds_.front().host) && is_ip_literal(server.host);
     const std::string& host = one_name ? seeds_.front().host : server.host;
 
     const std::lock_guard lock(mutex_);

@@ -7,6 +7,7 @@
 #include <fmt/ranges.h>
 #include <openssl/evp.h>
 
+#include "base/hex.h"
 #include "filters/idempotency/stores/redis/cluster.h"
 
 namespace outrider::idempotency {
@@ -170,7 +171,7 @@ std::string sha1_hex(std::string_view text) {
     std::array<unsigned char, EVP_MAX_MD_SIZE> digest{};
     unsigned size = 0;
     EVP_Digest(text.data(), text.size(), digest.data(), &size, EVP_sha1(), nullptr);
-    return fmt::format("{:02x}", fmt::join(std::span(digest).first(size), ""));
+    return to_hex(std::span(digest).first(size));
 }
 
 void append_redis_size(std::string& out, char type, std::size_t size) {
