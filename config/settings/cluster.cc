@@ -66,9 +66,8 @@ void describe(FieldVisitor& v, HealthSettings& s) {
                     "sooner, but puts more load on the endpoints."});
     v.field("timeout", s.timeout, {1ms, 1h},
             {.unset = "500 ms plus (`unhealthy_after` − 1) × `interval`, at most 5 s",
-             .doc = "The timeout for the whole check. An endpoint that responds within it keeps its traffic "
-                    "and its leadership, however slow it is. If the timeout is longer than `interval`, "
-                    "[checks overlap](../load-balancing.md#slow-endpoints)."});
+             .doc = "The timeout for the whole check. If it is longer than `interval`, [checks "
+                    "overlap](../load-balancing.md#slow-endpoints)."});
     v.field("unhealthy_after", s.unhealthy_after, {1, 100},
             {.doc = "The number of consecutive failures that make an endpoint unhealthy. Detection takes "
                     "about `unhealthy_after` × `interval`. With 1, a single lost packet can be enough."});
@@ -78,18 +77,16 @@ void describe(FieldVisitor& v, HealthSettings& s) {
                 "higher number keeps a flapping endpoint out of use. One success is enough at an endpoint's "
                 "first check, and after a restart while no other endpoint is usable."});
     v.field("prober", s.prober, kProbers,
-            {.doc = "Which sidecars run the checks. With `all`, each sidecar runs its own. With "
-                    "`shared`, [one sidecar checks on behalf of its whole "
-                    "service](../service-discovery.md#shared-health-checks), which requires `[gossip]` and "
-                    "`node.service`."});
+            {.doc = "Which sidecars run the checks. With `shared`, [one sidecar checks on behalf of its "
+                    "whole service](../service-discovery.md#shared-health-checks), which requires `[gossip]` "
+                    "and `node.service`."});
 }
 
 void describe(FieldVisitor& v, OutlierSettings& s) {
     v.field("consecutive_failures", s.consecutive_failures, {1, 1000},
             {.doc = "The number of consecutive failed attempts that eject an endpoint. Connection resets, "
                     "timeouts and statuses of 500 and above count as failures. A lower number reacts sooner, "
-                    "but lets a few bad requests eject a working endpoint. Right after an ejection ends, one "
-                    "failure is enough to eject the endpoint again."});
+                    "but lets a few bad requests eject a working endpoint."});
     v.field(
         "ejection", s.ejection, {1ms, 24h},
         {.doc = "How long the first ejection lasts. The time doubles with each further ejection, up to 10 "
@@ -97,34 +94,28 @@ void describe(FieldVisitor& v, OutlierSettings& s) {
     v.field("max_ejected_percent", s.max_ejected_percent, {0, 100},
             {.doc = "The maximum percentage of endpoints that can be ejected at once. The count is rounded "
                     "down, but is at least one in a cluster of several endpoints, unless this setting is 0. "
-                    "The last usable endpoint is never ejected, and an ejection ends early if no other "
-                    "endpoint is usable. If a failing endpoint cannot be ejected, the oldest ejection ends, "
-                    "provided that it has lasted over 1 s. A higher percentage ejects more, but the "
-                    "remaining endpoints must "
-                    "then carry the whole load, even if the requests themselves cause the failures."});
+                    "[The remaining endpoints](../load-balancing.md#health-checks-and-outlier-detection) "
+                    "must carry the whole load, even if the requests themselves cause the failures."});
 }
 
 void describe(FieldVisitor& v, LimitSettings& s) {
     v.field(
         "max_connections", s.max_connections, {0, 1'000'000},
         {.doc = "The maximum number of connections to all endpoints together. Use it to protect an upstream "
-                "that needs a process or thread per connection. Requests wait while all connections are in "
-                "use. The effective limit cannot be lower than the number of workers. HTTP/2 connections of "
-                "NTLM clients are [counted separately](../http2.md#http2-to-upstreams)."});
+                "that needs a process or thread per connection. It is divided equally among the workers, "
+                "with at least 1 each. [HTTP/2 has further rules](../http2.md#http2-to-upstreams)."});
     v.field("max_pending", s.max_pending, {0, 1'000'000},
             {.doc = "The maximum number of requests that wait for a connection or an endpoint. A longer "
                     "queue rides out longer pauses, but some clients may give up before their turn."});
     v.field("max_requests", s.max_requests, {0, 1'000'000},
             {.doc = "The maximum number of attempts in flight, including retries. This circuit breaker is "
                     "the upstream's last line of defense, so set it above your normal peak."});
-    v.field(
-        "hold", s.hold, {0s, 5min},
-        {.doc = "How long a request of any method **waits for an endpoint** when none is usable. The wait "
-                "counts toward the route's `timeout`, and `max_pending` limits how many requests wait. To "
-                "hide restarts, set it longer than your service takes to start, if your clients wait that "
-                "long. With `\"0s\"`, requests get 503 immediately, and a listener that serves only your "
-                "service [closes its port](../restarts.md) while the service's port is closed. "
-                "With `panic_percent`, it has no effect unless the cluster has no endpoints at all."});
+    v.field("hold", s.hold, {0s, 5min},
+            {.doc = "How long a request of any method **waits for an endpoint** when none is usable. To hide "
+                    "restarts, set it longer than your service takes to start, if your clients wait that "
+                    "long. With `\"0s\"`, requests get 503 immediately, and [the listener may "
+                    "close](../restarts.md#close-the-port-while-your-service-is-down). With `panic_percent`, "
+                    "it has no effect unless the cluster has no endpoints at all."});
 }
 
 void describe(FieldVisitor& v, PipeliningSettings& s) {
@@ -135,11 +126,10 @@ void describe(FieldVisitor& v, PipeliningSettings& s) {
                     "open one when the worker has only one connection left in its share."});
     v.field("depth", s.depth, {1, 1024},
             {.doc = "The maximum number of in-flight requests on one pipelined connection."});
-    v.field(
-        "stall_timeout", s.stall_timeout, {1ms, 1h},
-        {.doc = "How long one response may block a pipelined connection, whether the endpoint or a slow "
-                "client causes the delay. After this time, the response keeps the connection to itself. The "
-                "requests queued behind it are resent once, and new requests use other connections."});
+    v.field("stall_timeout", s.stall_timeout, {1ms, 1h},
+            {.doc = "How long one response may block a pipelined connection, whether the endpoint or a slow "
+                    "client causes the delay, before [the requests behind it are "
+                    "resent](../pipelining.md#stalled-responses-and-broken-connections)."});
     v.field("trust_order", s.trust_order,
             {.doc = "Pipelines requests even if the endpoint does not [echo their "
                     "`X-Request-Id`](../pipelining.md#echo-the-request-id). **If the endpoint then "
@@ -158,38 +148,26 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                    "addresses as an endpoint. It ignores any endpoints beyond 4096 per cluster, and logs a "
                    "warning. `localhost` counts as one endpoint: Outrider tries 127.0.0.1 first, and `::1` "
                    "if that connection is refused."});
-    v.field(
-        "discover", s.discover, parse_discover,
-        {.unset = "none",
-         .values = "`\"dns:NAME:PORT\"`, `\"registry:SERVICE\"`, `\"gossip:SERVICE\"`, "
-                   "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
-         .doc = "Finds the endpoints by service discovery. `dns:` uses every A and AAAA record of a name, "
-                "[refreshed every 5 s](../load-balancing.md#dns-resolution). `kubernetes:` uses the "
-                "ready "
-                "pods of a [Kubernetes "
-                "Service](../kubernetes.md#call-another-service-with-service-discovery). "
-                "`registry:` and `gossip:` use the ready sidecars of a service, and require `[control]` and "
-                "`[gossip]` respectively."});
+    v.field("discover", s.discover, parse_discover,
+            {.unset = "none",
+             .values = "`\"dns:NAME:PORT\"`, `\"registry:SERVICE\"`, `\"gossip:SERVICE\"`, "
+                       "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
+             .doc = "Finds the endpoints through [DNS](../load-balancing.md#dns-resolution) or a [Kubernetes "
+                    "Service](../kubernetes.md#call-another-service-with-service-discovery), or among [a "
+                    "service's sidecars](../service-discovery.md), which requires `[control]` for "
+                    "`registry:` and `[gossip]` for `gossip:`."});
     v.field("protocol", s.protocol, kProtocols,
             {.doc = "The HTTP version that the endpoints speak. With `http2`, one client's requests [share a "
                     "connection](../http2.md#http2-to-upstreams). gRPC calls always use HTTP/2."});
-    v.field(
-        "reuse", s.reuse, kReuses,
-        {.doc = "Whether different clients share upstream connections. With `auto`, an HTTP/1.1 connection "
-                "to loopback or a Unix socket [serves only one client "
-                "connection](../http.md#upstream-connection-reuse), unless the cluster "
-                "uses pipelining, and an HTTP/2 connection carries [one client at a "
-                "time](../http2.md#http2-to-upstreams). With `always`, all clients share "
-                "connections. "
-                "That is faster for clients that reconnect for each request, but your service must not keep "
-                "per-connection state, and with HTTP/2 one client can make the requests of others fail."});
+    v.field("reuse", s.reuse, kReuses,
+            {.doc = "Whether all clients [share upstream connections](../http.md#upstream-connection-reuse). "
+                    "`always` is faster for clients that reconnect for each request, but your service must "
+                    "not keep per-connection state, and [with HTTP/2](../http2.md#http2-to-upstreams) one "
+                    "client can make the requests of others fail."});
     v.field("balance", s.balance, kBalances,
-            {.doc = "The load balancing algorithm. `least-request` picks two endpoints at random and uses "
-                    "the less busy one, which is the best choice unless you need sticky sessions. "
-                    "`round-robin` evens out the number of requests, but not the work. `maglev` uses "
-                    "consistent hashing to send requests with the same `hash_key` to the same endpoint. "
-                    "Requests without such a key mostly [avoid an endpoint that keeps "
-                    "failing](../load-balancing.md#failing-endpoints)."});
+            {.doc = "The [load balancing algorithm](../load-balancing.md#load-balancing). `round-robin` "
+                    "evens out the number of requests, but not the work. `least-request` is the best choice "
+                    "unless you need the sticky sessions of `maglev`."});
     v.field("hash_key", s.hash_key, parse_hash_key,
             {.unset = "none",
              .values = "`header:NAME`, `query:NAME`, `cookie:NAME`, `path`, `path:N`, `source`, `caller`",
@@ -207,10 +185,9 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
     v.optional_field(
         "read_timeout", s.read_timeout,
         {.unset = "unset: 5m, but none for gRPC calls",
-         .doc = "How long the upstream may stay silent while Outrider waits for a response, or "
-                "may go without reading any of the request. When it expires, the client gets "
-                "504, or the response is aborted if it has already started. `\"0s\"` disables "
-                "it. The default does not apply to [gRPC calls](../http2.md#timeouts-and-deadlines)."},
+         .doc = "How long the upstream may stay silent while Outrider waits for a response, or may go "
+                "without reading any of the request. It then [ends the request](../timeouts.md#timeouts), as "
+                "the route's `timeout` does. `\"0s\"` disables it."},
         Range<Duration>{0s, 24h});
     v.field("idle_timeout", s.idle_timeout, {1ms, 24h},
             {.doc = "How long an idle upstream connection stays open. Keep it below the upstream's own "
@@ -218,20 +195,16 @@ void describe(FieldVisitor& v, ClusterSettings& s) {
                     "upstream announces its timeout in a `Keep-Alive` header, Outrider follows it "
                     "automatically. Each worker keeps 64 idle connections per endpoint, plus the one that a "
                     "client connection keeps for itself, and closes any others after 5 s."});
+    v.field("panic_percent", s.panic_percent, {0, 100},
+            {.doc = "When less than this percentage of the endpoints is usable, Outrider assumes that the "
+                    "health checks are wrong, and [uses **all** "
+                    "endpoints](../load-balancing.md#health-checks-and-outlier-detection). 50 is typical for "
+                    "large clusters. Keep 0 if a bad endpoint is worse than none."});
     v.field(
-        "panic_percent", s.panic_percent, {0, 100},
-        {.doc = "The panic threshold. When less than this percentage of the endpoints is usable, Outrider "
-                "sends requests to **all** of them, because the health checks are then probably wrong, and "
-                "the few usable endpoints could not carry the whole load. With 0, this never happens: if no "
-                "endpoint is usable, requests wait (`limits.hold`) and then get 503. 50 is typical for large "
-                "clusters of identical endpoints. Keep 0 if using a bad endpoint is worse than using none."});
-    v.field("tls", s.tls, kTlsModes,
-            {.values = "`off`, `mutual`, `public`",
-             .doc = "Whether to connect with [TLS](../tls.md). Required for port 443. `mutual` (mTLS) "
-                    "trusts `ca` and "
-                    "presents this sidecar's certificate. `public` trusts the system's root certificates. "
-                    "With `public`, if the client's `Host` is `localhost` or an IP address, Outrider "
-                    "replaces it with the endpoint's name."});
+        "tls", s.tls, kTlsModes,
+        {.values = "`off`, `mutual`, `public`",
+         .doc = "The [TLS mode](../tls.md#tls-modes). Required for port 443. With `public`, if the client's "
+                "`Host` is `localhost` or an IP address, Outrider replaces it with the endpoint's name."});
     v.field("server_name", s.server_name, tls::parse_server_name,
             {.unset = "each endpoint's host",
              .values = "a DNS name, IP address or SPIFFE ID",

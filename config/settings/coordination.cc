@@ -30,8 +30,8 @@ void describe(FieldVisitor& v, ControlClientSettings& s) {
                     "need different prefixes."});
     v.list("rollout_keys", s.rollout_keys, parse_public_key, {0, 8},
            {.values = "public keys from `outrider ctl rollout keygen`",
-            .doc = "The sidecar accepts only [config versions signed](../rollouts.md) with one of these "
-                   "keys, and then also accepts them over gossip."});
+            .doc = "The sidecar accepts only [config versions signed](../rollouts.md#signed-config-versions) "
+                   "with one of these keys, and then also accepts them over gossip."});
     v.list(
         "secret", s.secrets, parse_secret, {1, kSecretsMax},
         {.unset = "none",
@@ -43,11 +43,9 @@ void describe(FieldVisitor& v, ControlClientSettings& s) {
              "control-plane node must know one of the listed secrets."});
     v.field("tls", s.tls, kControlTlsModes,
             {.unset = "`\"secret\"` if `secret` is set, otherwise `\"off\"`",
-             .doc = "How to encrypt connections. `secret` uses [TLS with a key derived from the "
-                    "secret](../control-plane-api.md#encryption-with-the-secret), and needs no certificates. "
-                    "`mutual` "
-                    "([mTLS](../control-plane-operations.md)) trusts `tls.ca` and presents this sidecar's "
-                    "certificate. `public` trusts the system's root certificates. `off` uses plain text."});
+             .doc = "How to encrypt connections: [with a key derived from the "
+                    "secret](../control-plane-api.md#encryption-with-the-secret), or in one of the other "
+                    "[TLS modes](../tls.md#tls-modes)."});
     v.field("server_name", s.server_name, tls::parse_server_name,
             {.unset = "each endpoint's host",
              .values = "a DNS name, IP address or SPIFFE ID",
@@ -92,23 +90,18 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
             .doc = "The shared secret with which members authenticate each other, as a string or a list. Two "
                    "members need only one secret in common, so you can [rotate it with "
                    "reloads](../leader-election.md#changing-a-running-group)."});
-    v.field("tls", s.tls, kGroupTlsModes,
-            {.doc = "How members [forward requests](../leader-election.md) that arrived in plain text. "
-                    "`secret` uses "
-                    "TLS with a key that is derived from the group's secret. `off` uses plain text, for a "
-                    "service mesh that cannot pass TLS on an HTTP port."});
+    v.field(
+        "tls", s.tls, kGroupTlsModes,
+        {.doc = "How members [forward requests](../leader-election.md#forwarding-to-the-leader) that arrived "
+                "in plain text: over TLS with the group's secret, or in plain text, for a service mesh."});
     v.field("standby", s.standby, kStandbys,
             {.doc = "With `hot`, your service runs on every replica. With `cold`, it runs only on the "
                     "leader, as a singleton under [`outrider exec`](../singletons.md)."});
-    v.field(
-        "lease", s.lease, {1s, 5min},
-        {.unset = "`\"5s\"`, or `\"15s\"` with `backend = \"kubernetes\"`",
-         .doc =
-             "How long a leader's lease lasts. After this time, a dead leader is replaced, and a leader that "
-             "cannot reach a majority steps down. A [shorter "
-             "lease](../leader-election.md#choosing-the-lease-duration) makes "
-             "failover faster, but a slow network, disk or machine can then cost the leader its leadership. "
-             "The control plane waits at least 2 s. Only a Kubernetes Lease can be longer than 1 minute."});
+    v.field("lease", s.lease, {1s, 5min},
+            {.unset = "`\"5s\"`, or `\"15s\"` with `backend = \"kubernetes\"`",
+             .doc = "[How long a leader's lease lasts](../leader-election.md#choosing-the-lease-duration), "
+                    "and so how long it takes to replace a dead leader. The control plane waits at least 2 "
+                    "s. Only a Kubernetes Lease can be longer than 1 minute."});
     v.field("hold", s.hold, {1s, 5min},
             {.unset = "`lease` + 2 s; longer with `standby = \"cold\"`",
              .doc = "How long a request waits while the group has no leader, before it gets 503. The default "
@@ -125,10 +118,9 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
                 "election](../leader-election.md#replication-lag). Each follower polls the leader four times "
                 "per `max_staleness`, so a shorter time causes more messages."});
     v.field("backend", s.backend, kLeadershipBackends,
-            {.doc = "What decides the election. With `members`, three or five members vote among themselves. "
-                    "The other two backends support groups of any size: `control` uses the [control "
-                    "plane](control.md), and `kubernetes` uses a [Kubernetes "
-                    "Lease](../leader-election.md#kubernetes-lease-backend) that is named after the group."});
+            {.doc = "[What decides the election](../leader-election.md#election-backends): three or five "
+                    "members among themselves, the control plane, or a Kubernetes Lease that is named after "
+                    "the group. The last two support groups of any size."});
 
     // The Kubernetes backend does not support the next two settings, but they still count as known for that
     // backend. The user then gets an explanation from rules/leadership.cc instead of "unknown key".

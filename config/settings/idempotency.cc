@@ -55,32 +55,25 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
                     "[\"header:NAME\"]`."});
     v.field("mode", s.mode, kKeyModes,
             {.doc = "How Outrider recognizes duplicates. `request` is for clients that retry a request byte "
-                    "for byte. [`webhook`](../webhooks.md) compares neither credentials nor bodies, "
-                    "keeps a key only after a 2xx response, and replays only the status. "
-                    "[`content`](../duplicates.md) adds content-based deduplication: a POST "
-                    "without an idempotency key is identified by its content."});
+                    "for byte, [`webhook`](../webhooks.md) for event deliveries, and "
+                    "[`content`](../duplicates.md) also identifies a POST without a key by its content."});
     v.field("require", s.require,
             {.doc = "With `true`, a request without an idempotency key gets 400. With `false`, it is "
-                    "forwarded without protection. That keeps clients working that do not use keys, but also "
-                    "lets through those that forgot to send one. A PUT or DELETE needs a key only if "
-                    "`methods` lists it."});
+                    "forwarded without protection. A PUT or DELETE needs a key only if `methods` lists it."});
     v.list(
         "methods", s.methods, parse_keyed_method, {1, 64},
         {.unset = "unset: POST and PATCH; with a key in one header, also PUT and DELETE",
          .values = "HTTP methods",
          .given = &s.methods_given,
-         .doc = "The methods to protect; other methods are forwarded without protection, even with a key. "
-                "The default leaves out [PUT and DELETE](idempotency.md#put-and-delete) for "
-                "webhooks, and for a key in the query, in the body or in several parts. Your list replaces "
-                "the default, except that an exactly-once route also [protects an unlisted PUT or "
-                "DELETE](../exactly-once.md#exactly-once-routes). Listing a safe method, such as GET, only "
-                "wastes "
-                "space in the store, and causes a warning."});
+         .doc =
+             "The methods to protect; other methods are forwarded without protection, even with a key. Your "
+             "list replaces the default; see [PUT and DELETE](../idempotency-rules.md#put-and-delete). "
+             "Listing a safe method, such as GET, only wastes space in the store, and causes a warning."});
     v.list("scope", s.scope, parse_scope_entry, {0, 8},
            {.values = "entries: `credentials`, `header:NAME`, `query:NAME`, `source`, `caller`",
             .doc = "The request values that **identify the caller**. A response is replayed only to a "
                    "request with the same values. Your list replaces the default. See [Key "
-                   "scope](idempotency.md#key-scope)."});
+                   "scope](../idempotency-rules.md#key-scope-credentials-and-tenants)."});
     v.list("cookies", s.cookies, parse_cookie_name, {1, 16},
            {.unset = "all",
             .values = "cookie names",
@@ -99,14 +92,10 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
              "**Never list a header that distinguishes your callers,** because they could get each other's "
              "responses. Credentials, the headers in `scope`, `Host`, `X-Forwarded-Host` and `Content-Type` "
              "cannot be ignored. Not for `mode = \"webhook\"`."});
-    v.field(
-        "ttl", s.ttl, kKeyTtlRange,
-        {.doc =
-             "The TTL of an idempotency key: how long after the first request it expires. Set it longer than "
-             "any client keeps retrying, because a later retry is executed again. Memory and disk use grow "
-             "with the TTL. A key is always kept for at least the route's `timeout` plus 60 s. With `mode = "
-             "\"content\"`, this is how long after a response an identical request counts as a duplicate, "
-             "and the default is 10s; keys that clients send are then kept for at least 24h."});
+    v.field("ttl", s.ttl, kKeyTtlRange,
+            {.doc = "The TTL of an idempotency key: how long after the first request it expires. A later "
+                    "retry is [executed again](../key-stores.md#set-the-ttl-of-idempotency-keys). With `mode "
+                    "= \"content\"`, it counts from the response, and the default is 10s."});
     v.field("store", s.store, parse_name,
             {.required = "store = \"local\", a [store.local]",
              .values = "a store name",
@@ -115,22 +104,17 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.unset = "none",
              .values = "a store name",
              .doc = "The store that this route used before `store`, while you [move to another key "
-                    "store](../move-key-store.md). Outrider checks and records each idempotency key in "
-                    "both stores, so both must be available."});
+                    "store](../move-key-store.md)."});
     // If the two stores have different default namespaces, print the empty one. The other one would apply to
     // both stores when the output is read again.
     const bool only_store_has_namespace =
         s.moves() && s.previous_namespace.empty() && !s.key_namespace.empty();
-    v.field(
-        "namespace", only_store_has_namespace ? s.previous_namespace : s.key_namespace,
-        parse_optional_node_name,
-        {.unset = "`node.service` with `redis` and `postgres`; otherwise empty",
-         .values = "up to 253 letters, digits, `_`, `.`, `-`",
-         .doc =
-             "Routes and sidecars with the same store and namespace [share their "
-             "keys](../idempotency-rules.md#key-namespaces). A `redis` or `postgres` store requires "
-             "either this setting or `node.service`. It is also required if routes that share a store differ "
-             "in their listener, clusters or `match.headers`. An empty string selects the default."});
+    v.field("namespace", only_store_has_namespace ? s.previous_namespace : s.key_namespace,
+            parse_optional_node_name,
+            {.unset = "`node.service` with `redis` and `postgres`; otherwise empty",
+             .values = "up to 253 letters, digits, `_`, `.`, `-`",
+             .doc = "Routes and sidecars with the same store and namespace [share their "
+                    "keys](../idempotency-rules.md#key-namespaces). An empty string selects the default."});
     v.field("in_flight", s.in_flight, kInFlights,
             {.doc = "What happens to a duplicate that arrives while the original request is still in flight. "
                     "With `wait`, it waits and gets the same response. With `conflict`, it gets 409 "
@@ -139,43 +123,37 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.doc = "How long a duplicate waits for the original request before it gets 409. If the route's "
                     "`timeout` expires first, it gets 504. Only with `in_flight = \"wait\"`. With `mode = "
                     "\"content\"`, the default is 5m."});
-    v.field(
-        "max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
-        {.doc =
-             "How much of a request body Outrider buffers before it forwards the request. A larger body is "
-             "[streamed](../idempotency-rules.md#large-uploads), and its retry is compared in full before "
-             "the "
-             "response is replayed. If the route reads a `json:` key, a larger JSON body gets 413 and a "
-             "compressed one gets 400, unless it is a webhook. Each in-flight request with a key can use "
-             "this much memory. With `mode = \"webhook\"`, the default is 16MiB."});
+    v.field("max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
+            {.doc = "How much of a request body Outrider buffers before it forwards the request. A larger "
+                    "body is [streamed](../idempotency-rules.md#large-uploads), and [cannot hold a `json:` "
+                    "key](../idempotency-rules.md#keys-in-a-json-body). Each in-flight request with a key "
+                    "can use this much memory. With `mode = \"webhook\"`, the default is 16MiB."});
     v.field(
         "max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
         {.doc =
              "The largest response body to store. A larger response is forwarded but not stored, and retries "
              "get a 409 that says that the request completed. Must not exceed a quarter of the store's "
              "`max_memory`. With a `log` store, it also must not exceed 15MiB or 1/64 of `max_disk`."});
-    v.field("on_store_error", s.on_store_error, kOnStoreErrors,
-            {.doc = "Whether to fail closed or fail open when the store is unavailable or full. With "
-                    "`reject` (fail closed), requests get 503. With `forward` (fail open), they are executed "
-                    "**without protection**, so a retry may be executed again; this value causes a warning. "
-                    "With `mode = \"content\"`, a request without a key is always forwarded."});
+    v.field(
+        "on_store_error", s.on_store_error, kOnStoreErrors,
+        {.doc =
+             "[Whether requests get 503](../key-stores.md#fail-open-or-fail-closed) while the store is "
+             "unavailable or full. `forward` executes them **without protection**, and causes a warning."});
     v.field(
         "on_unknown", s.on_unknown, kOnUnknowns,
         {.shown = !s.webhook(),
-         .doc = "What happens to a retry when the outcome of the original request is unknown, for example "
-                "after a crash or a broken connection. `reject` returns 409. `reexecute` executes the "
-                "request, **possibly for the second time**. `exactly-once` executes it only if the original "
-                "did not commit. See [Unknown outcomes](idempotency.md#unknown-outcomes)."});
-    v.list(
-        "not_executed", s.not_executed, parse_not_executed, {0, 256},
-        {.values = "entries: statuses from 300 to 599, `\"NNN+retry-after\"`, `\"4xx\"`, `\"5xx\"`, gRPC "
-                   "status names",
-         .numbers = true,
-         .shown = !s.webhook(),
-         .doc =
-             "The statuses that mean that **the request had no effect**. Outrider does not store such a "
-             "response; it releases the key, and the next retry is executed. Your list replaces the default. "
-             "See [Statuses that release a key](idempotency.md#statuses-that-release-a-key)."});
+         .doc = "[What happens to a retry](../idempotency.md#idempotency-policies) whose original request "
+                "has an unknown outcome. `reject` returns 409. `reexecute` executes it, **possibly for the "
+                "second time**, and causes a warning without `upstream_deduplicates`. `exactly-once` needs a "
+                "`postgres` store and [a mark](../exactly-once.md), and implies `require`."});
+    v.list("not_executed", s.not_executed, parse_not_executed, {0, 256},
+           {.values = "entries: statuses from 300 to 599, `\"NNN+retry-after\"`, `\"4xx\"`, `\"5xx\"`, gRPC "
+                      "status names",
+            .numbers = true,
+            .shown = !s.webhook(),
+            .doc = "The statuses that mean that **the request had no effect**. They [release the "
+                   "key](../idempotency-rules.md#which-responses-are-stored), so the next retry is executed. "
+                   "Your list replaces the default."});
     v.field("policy_url", s.policy_url, parse_policy_url,
             {.values = "an `http` or `https` URL",
              .doc = "The URL of your published idempotency policy. Every error response about an idempotency "
@@ -190,8 +168,8 @@ void describe(FieldVisitor& v, StoreSettings& s) {
         s.kind = is_for_postgres(*text) ? StoreKind::kPostgres : StoreKind::kRedis;
     v.field("kind", s.kind, kStoreKinds,
             {.unset = "inferred from the scheme of `url`; required without `url`",
-             .doc = "The [type of store](store.md#choosing-a-store), which determines what failures "
-                    "the keys survive and which sidecars share them."});
+             .doc = "The [type of store](../key-stores.md#choose-a-key-store), which determines what "
+                    "failures the keys survive and which sidecars share them."});
     const bool redis = s.kind == StoreKind::kRedis;
     const bool log = s.kind == StoreKind::kLog;
     const bool shared = is_shared(s.kind);
@@ -212,16 +190,14 @@ void describe(FieldVisitor& v, StoreSettings& s) {
              .values = "a path that contains a `/`",
              .shown = shared,
              .doc = "Only for `redis` and `postgres`. A file with the password, which overrides the one in "
-                    "`url`. Outrider rereads the file every second, and uses a changed password for new "
-                    "connections. If the file contains a whole store URL, only its password is used. If that "
-                    "URL later changes to another user, host or database, the sidecar keeps its current "
-                    "login and raises the `restart_required` alert."});
+                    "`url`. Outrider [rereads it](../retention.md#read-the-password-from-a-file), so the "
+                    "password can rotate."});
     v.list("encryption_keys", s.encryption_keys, parse_secret, {1, 4},
            {.unset = "none: responses are stored unencrypted",
             .values = "keys of 32 to 256 characters",
             .secret = true,
-            .doc = "Encrypts stored responses at rest. The first key encrypts, and all keys can decrypt. "
-                   "Generate a key with `openssl rand -base64 32`. You can change this list with a reload."});
+            .doc = "[Encrypts stored responses](../retention.md#encrypt-stored-responses) at rest. The first "
+                   "key encrypts, and all keys can decrypt."});
     v.field("operation_timeout", s.operation_timeout, {1ms, 10s},
             {.shown = shared || log,
              .doc = "Not for `memory`. The timeout for each store operation; for `log`, the default is 10s. "
@@ -265,19 +241,16 @@ void describe(FieldVisitor& v, StoreSettings& s) {
     v.field(
         "wait_replicas", s.wait_replicas, {0, 16},
         {.shown = redis,
-         .doc = "Only for `redis`. Outrider forwards a request only after this many [Redis "
-                "replicas](../redis.md#redis-replication) have its key. If fewer confirm "
-                "within "
-                "`operation_timeout`, that counts as a store failure, and the route's `on_store_error` "
-                "applies. With two replicas, use 1, so that new keys are still accepted after a failover."});
-    v.field("accept_loss", s.accept_loss,
-            {.shown = shared,
-             .doc = "Only for `redis` and `postgres`. Accepts server settings that can lose keys. **If a key "
-                    "is lost, its request is executed again on a retry.** Without this setting, Outrider "
-                    "refuses to set up a new store on a Redis that is known to evict keys or to have no "
-                    "append-only file. It only raises an alert if that Redis already holds the store, if a "
-                    "Redis hides its settings or has replicas without `wait_replicas`, or if a PostgreSQL "
-                    "server has `fsync = off`. This setting also silences that alert."});
+         .doc =
+             "Only for `redis`. Outrider forwards a request only after this many [Redis "
+             "replicas](../redis.md#redis-replication) have confirmed its key, within `operation_timeout`."});
+    v.field(
+        "accept_loss", s.accept_loss,
+        {.shown = shared,
+         .doc =
+             "Only for `redis` and `postgres`. Accepts settings of [Redis](../redis.md#make-redis-durable) "
+             "or [PostgreSQL](../postgres.md#failover-and-durability) that can lose keys, and silences the "
+             "alert about them. **If a key is lost, its request is executed again on a retry.**"});
     v.field("path", s.path, parse_directory,
             {.unset = "required with `log`",
              .values = "a path that contains a `/`, such as `\"./keys\"`",
@@ -293,19 +266,14 @@ void describe(FieldVisitor& v, StoreSettings& s) {
     v.field("max_disk", s.max_disk, {Bytes{16 * kMiB}, Bytes{1024 * kGiB}},
             {.unset = "half of the disk space that would be free without the store",
              .shown = log,
-             .doc = "Only for `log`. The maximum disk space for the directory. **Set it when you use an "
-                    "`emptyDir` volume**, because the store cannot see the volume's size limit. A full store "
-                    "evicts its oldest responses, and retries of those requests get 409. If keys alone fill "
-                    "the store, `on_store_error` applies to new keys until old ones expire."});
-    v.field(
-        "max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
-        {.shown = !shared,
-         .doc = "Only for `memory` and `log`. The maximum memory for the store. A `memory` store keeps all "
-                "keys and responses there; a `log` store keeps an index and the newest keys. The default is "
-                "lower if the process has a [memory "
-                "limit](../limits.md#how-the-memory-limit-is-divided). See "
-                "[how to size a store](../key-stores.md#size-the-key-store), which "
-                "also explains what a full store evicts."});
+             .doc = "Only for `log`. The [maximum disk space](../key-stores.md#size-the-key-store) for the "
+                    "directory. **Set it when you use an `emptyDir` volume**, because the store cannot see "
+                    "the volume's size limit."});
+    v.field("max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
+            {.shown = !shared,
+             .doc = "Only for `memory` and `log`. The [maximum memory](../key-stores.md#size-the-key-store) "
+                    "for the store. The default is lower if the process has a [memory "
+                    "limit](../limits.md#how-the-memory-limit-is-divided)."});
     v.field("max_waiting", s.max_waiting, {0, 1'000'000},
             {.doc = "The maximum number of duplicates, across the whole process, that may wait for their "
                     "original requests (`in_flight = \"wait\"`). Further duplicates get 409 immediately."});

@@ -20,19 +20,16 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
                     "Slower clients get 408, which protects against slow-header (Slowloris) attacks. Before "
                     "its first request, a new connection may stay silent for 60 s, or for `idle_timeout` if "
                     "that is shorter. A `header_timeout` below the default also limits that wait."});
-    v.field(
-        "idle_timeout", s.idle_timeout, kClientTimeout,
-        {.doc = "How long an idle keep-alive connection stays open. A longer timeout saves handshakes, and a "
-                "shorter one saves memory. Keep it above the idle timeout of any load balancer in front of "
-                "Outrider; otherwise the load balancer can reuse a connection just as Outrider closes it. "
-                "Behind Envoy or Istio, use `\"65m\"`."});
+    v.field("idle_timeout", s.idle_timeout, kClientTimeout,
+            {.doc = "How long an idle keep-alive connection stays open. A longer timeout saves handshakes, "
+                    "and a shorter one saves memory. Keep it [above the idle timeout of any load "
+                    "balancer](../meshes.md#keep-alive-timeouts-and-502-errors) in front of Outrider."});
     v.optional_field("body_idle_timeout", s.body_idle_timeout,
                      {.unset = "unset: 5m, but none for gRPC calls",
                       .doc = "How long a client may stall in the middle of a body. A client that sends none "
                              "of the request body for this long gets 408, and a client that reads none of a "
                              "pending response is disconnected. The timeout drops to 10 s while the memory "
-                             "budget or the cluster's `limits` are keeping other requests out. The default "
-                             "does not apply to [gRPC calls](../http2.md#timeouts-and-deadlines)."},
+                             "budget or the cluster's `limits` are keeping other requests out."},
                      kClientTimeout);
     v.optional_field(
         "min_body_rate", s.min_body_rate,
@@ -40,8 +37,7 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
          .doc = "The minimum upload rate in bytes per second, after a grace period of 5 s. Outrider "
                 "disconnects slower clients, but only while more than half of `runtime.max_connections` is "
                 "in use, not counting idle connections. This tolerates slow mobile clients, yet keeps a "
-                "slow-upload attack from taking every connection. `\"0\"` disables the check. "
-                "The default does not apply to gRPC calls."},
+                "slow-upload attack from taking every connection. `\"0\"` disables the check."},
         Range<Bytes>{Bytes{0}, Bytes{kGiB}});
     v.field("min_read_rate", s.min_read_rate, {Bytes{0}, Bytes{kGiB}},
             {.doc = "Like `min_body_rate`, but for clients that read a response too slowly while data is "
@@ -76,35 +72,29 @@ void describe(FieldVisitor& v, ListenerSettings& s) {
     v.list("trust_forwarded", s.trusted_networks, parse_network, {0, 256},
            {.values = "networks (`\"10.0.0.0/8\"`), addresses or `\"unix:\"`",
             .or_boolean = &s.trust_forwarded,
-            .doc = "The trusted proxies, whose [forwarding headers](listener.md#forwarding-headers) "
-                   "Outrider uses itself and also passes on. List your load balancers to trust only their "
+            .doc = "The trusted proxies, whose [forwarding headers](../http.md#forwarding-headers) Outrider "
+                   "uses itself and also passes on. List your load balancers to trust only their "
                    "`X-Forwarded-For`, `X-Forwarded-Proto` and trace sampling decision. `true` trusts all "
                    "forwarding headers, and `Outrider-*` headers, from every client."});
     v.list("pass_forwarded", s.passed_networks, parse_network, {0, 256},
            {.values = "networks, addresses or `\"unix:\"`",
             .or_boolean = &s.pass_forwarded,
-            .doc = "The peers whose [forwarding headers](listener.md#forwarding-headers) all reach "
-                   "your service as they were received. Outrider passes these headers on, but does not trust "
-                   "them itself. Your list replaces the default."});
+            .doc = "The peers whose [forwarding headers](../http.md#forwarding-headers) all reach your "
+                   "service as they were received. Outrider passes these headers on, but does not trust them "
+                   "itself. Your list replaces the default."});
     v.optional_field(
         "normalize_path", s.normalize_path,
         {.unset = "unset: only ambiguous paths",
-         .doc = "Whether to normalize request paths. By default, Outrider [forwards a path "
-                "unchanged](../http.md#path-normalization) unless your service could interpret "
-                "it as a path of another route. `true` normalizes every path, and rejects "
-                "escaped slashes and paths that could bypass a guard. `false` forwards every path unchanged, "
-                "so a client can bypass "
-                "a route that protects a path by spelling the path differently."});
+         .doc =
+             "Whether to [normalize](../http.md#path-normalization) every request path, or none. With "
+             "`false`, a client can bypass a route that protects a path by spelling the path differently."});
     v.field(
         "half_close", s.half_close,
-        {.doc = "Whether to keep serving a client that closes only its sending side (`shutdown(SHUT_WR)`, "
-                "`nc -N`). With `true`, the client still gets its responses. With `false`, it gets a "
-                "response only if that response starts within 1 s, because a half-close looks the same as a "
-                "[client that has given up](../http.md#client-disconnects)."});
+        {.doc =
+             "Whether to keep serving a client that closes only its sending side (`shutdown(SHUT_WR)`, `nc "
+             "-N`). Otherwise, it counts as a [client that has given up](../http.md#client-disconnects)."});
     v.field("tls", s.tls, kTlsModes,
-            {.doc = "Whether clients connect with [TLS](../tls.md). `mutual` requires a client "
-                    "certificate (mTLS). `optional` also accepts plain text, for use while you migrate to "
-                    "mTLS. `public` is TLS without a client certificate."});
+            {.doc = "The [TLS mode](../tls.md#tls-modes) in which clients connect."});
 }
 
 }  // namespace outrider::config

@@ -44,11 +44,9 @@ void describe(FieldVisitor& v, RuntimeSettings& s) {
                     "at most two if there is no limit. More workers use more cores and keep more pooled "
                     "connections, and each gets a smaller share of a cluster's `limits.max_connections`."});
     v.field("max_connections", s.max_connections, {1, 1'000'000},
-            {.doc = "The maximum number of client connections for the whole process. At the limit, Outrider "
-                    "makes room by closing the longest-idle connection, or else one whose uploads have "
-                    "stalled. If there is neither, the new client gets 503. Each connection may need a "
-                    "second file descriptor for its upstream. The default adapts to the file descriptor "
-                    "limit; if you set a value that does not fit, Outrider lowers it and logs a warning."});
+            {.doc = "The maximum number of client connections for the whole process. The default adapts to "
+                    "the [file descriptor limit](../limits.md#file-descriptors); if you set a value that "
+                    "does not fit, Outrider lowers it and logs a warning."});
 }
 
 void describe(FieldVisitor& v, AdminSettings& s) {
@@ -104,9 +102,7 @@ void describe(FieldVisitor& v, TraceSettings& s) {
              .doc = "The address of an OpenTelemetry collector that accepts OTLP over HTTP, usually on port "
                     "4318. Outrider sends spans to the path `/v1/traces`, without TLS."});
     v.field("sample", s.sample, {0, 1},
-            {.doc = "The fraction of requests to trace. If a proxy in `trust_forwarded` sends a "
-                    "`traceparent` header, that header decides instead. For a request without `traceparent`, "
-                    "this rate usually applies to your service's own spans too. A higher rate "
+            {.doc = "The [fraction of requests to trace](../logs-and-traces.md#sampling). A higher rate "
                     "costs CPU, because each span is built by the worker thread that serves the request."});
 }
 

@@ -174,11 +174,11 @@ void describe(FieldVisitor& v, RouteSettings& s) {
     v.optional_field(
         "timeout", s.timeout,
         {.unset = "unset: 5m, with exceptions",
-         .doc = "The request timeout, from the request headers to the last byte of the response. When it "
-                "expires, the client gets 504, or the response is aborted if it has already started. "
-                "`\"0s\"` disables it. The default of 5m limits only the wait before the request is "
-                "forwarded; after that, the cluster's `read_timeout` applies. For a request with an "
-                "idempotency key, the default limits the whole request, unless it is a stream or an upload."},
+         .doc =
+             "The [request timeout](../timeouts.md#timeouts), from the request headers to the last byte of "
+             "the response. `\"0s\"` disables it. The default of 5m limits only the wait before the request "
+             "is forwarded; after that, the cluster's `read_timeout` applies. For a request with an "
+             "idempotency key, the default limits the whole request, unless it is a stream or an upload."},
         Range<Duration>{0s, 30 * 24h});
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),
@@ -195,19 +195,16 @@ void describe(FieldVisitor& v, RouteSettings& s) {
         {.doc =
              "Declares that this route's requests are read-only, whatever their method, so Outrider may "
              "retry them like a GET. Set it for gRPC methods and POST queries that have no side effects."});
+    v.field("upstream_deduplicates", s.upstream_deduplicates,
+            {.doc = "Declares that the upstream executes each idempotency key only once. Outrider may then "
+                    "[resend a POST that has a key](../idempotency-rules.md#retries-by-the-sidecar). If the "
+                    "upstream ignores idempotency keys, a resent request is executed twice."});
     v.field(
-        "upstream_deduplicates", s.upstream_deduplicates,
-        {.doc =
-             "Declares that the upstream executes each idempotency key only once. Outrider may then "
-             "[resend a POST that has a key](../idempotency-rules.md#retries-by-the-sidecar): once after a "
-             "broken connection, and as configured in `retry`. This sidecar needs no key store for "
-             "that. If the upstream ignores idempotency keys, a resent request is executed twice."});
-    v.field("observe_duplicates", s.observe_duplicates,
-            {.shown = !s.clusters.empty(),
-             .doc = "Counts [duplicate requests](../duplicates.md): POST and PATCH requests that "
-                    "reach your service more than once, and other writes that repeat an idempotency key. "
-                    "Counting does not change, delay or store requests. It is always on for a route with "
-                    "content-based deduplication. Requires a cluster."});
+        "observe_duplicates", s.observe_duplicates,
+        {.shown = !s.clusters.empty(),
+         .doc =
+             "[Counts duplicate requests](../duplicates.md#find-duplicate-requests) that reach your service. "
+             "It is always on for a route with content-based deduplication. Requires a cluster."});
     v.list("callers", s.callers, tls::parse_caller_pattern, kCallersCount,
            {.unset = "all callers",
             .values = "SPIFFE IDs or DNS names",
@@ -239,9 +236,9 @@ void describe(FieldVisitor& v, RouteSettings& s) {
                      {.unset = "none, or inherited",
                       .off = &s.idempotency_off,
                       .shown = !s.inherits_idempotency,
-                      .doc = "Executes a request with an [idempotency key](idempotency.md) at most "
-                             "once. Requires a cluster. A route without a path condition [inherits this "
-                             "table](idempotency.md#catch-all-routes) from a route above it, unless "
+                      .doc = "Executes a request with an [idempotency key](idempotency.md) at most once. "
+                             "Requires a cluster. A route without a path condition [inherits this "
+                             "table](../idempotency-rules.md#catch-all-routes) from a route above it, unless "
                              "you set `idempotency = false`."});
     v.optional_table("batch", s.batch,
                      {.doc = "Combines small concurrent POST requests into one [batched "

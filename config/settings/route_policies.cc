@@ -42,10 +42,10 @@ void describe(FieldVisitor& v, RetrySettings& s) {
                     "upstream. If several hops retry, their attempts multiply too."});
     v.field("per_try_timeout", s.per_try_timeout, {0s, 30 * 24h},
             {.shown = retries,
-             .doc = "The timeout for a single attempt, or `\"0s\"` for none. It applies only to requests "
-                    "that are safe to retry, and must not exceed the route's `timeout`. **It can cause an "
-                    "outage if your server keeps working on an aborted attempt,** as gunicorn does. Read "
-                    "[Per-try timeout](retry.md#per-try-timeout) before you set it."});
+             .doc = "The timeout for a single attempt of a request that is safe to retry, or `\"0s\"` for "
+                    "none. It must not exceed the route's `timeout`. **It can [cause an "
+                    "outage](../timeouts.md#how-per_try_timeout-can-cause-an-outage) if your server keeps "
+                    "working on an aborted attempt.**"});
     v.list("on", conditions, parse_retry_condition, kRetryConditions,
            {.values = "[retry conditions](retry.md#retry-conditions)",
             .read_by_rule = true,
@@ -65,10 +65,8 @@ void describe(FieldVisitor& v, RetrySettings& s) {
              "The [retry budget](retry.md#retry-budget-budget) of the route. When it is used up, "
              "failed requests are not retried. Retries within the budget can still overload a busy server."});
     v.field("max_body", s.max_body, {Bytes{0}, Bytes{kMiB}},
-            {.doc = "How much of a request body Outrider keeps in memory for a retry. A request with a "
-                    "larger body is not retried once Outrider has started to send that body. Each in-flight "
-                    "request can use this much memory. With `upstream_deduplicates`, the limit for requests "
-                    "with an idempotency key is always 1 MiB."});
+            {.doc = "How much of a request body Outrider keeps in memory [for a "
+                    "retry](../timeouts.md#retries). Each in-flight request can use this much."});
 }
 
 void describe(FieldVisitor& v, RateLimitSettings& s) {
@@ -105,11 +103,11 @@ void describe(FieldVisitor& v, FaultSettings& s) {
 }
 
 void describe(FieldVisitor& v, BatchSettings& s) {
-    v.field(
-        "format", s.format, kBatchFormats,
-        {.required = "format = \"lines\"",
-         .doc = "The format of a batched call and its response. Use `lines` and `influx` only if the clients "
-                "trust each other and every row is self-contained, with no header row in the body."});
+    v.field("format", s.format, kBatchFormats,
+            {.required = "format = \"lines\"",
+             .doc = "The [format](../batching.md#formats) of a batched call and its response. Use `lines` "
+                    "and `influx` only if the clients trust each other and every row is self-contained, with "
+                    "no header row in the body."});
     v.field("path", s.path, parse_path,
             {.unset = "the request's path",
              .values = "a path",
@@ -151,11 +149,10 @@ void describe(FieldVisitor& v, BatchSettings& s) {
                     "`false`, each element is just a body, and gets the status of the batched call. Only "
                     "with `json-array` and `ndjson`."});
     v.field("atomic", s.atomic,
-            {.doc = "Declares that resending a rejected call cannot store an item twice. Outrider then "
-                    "splits a rejected call in half and resends it, as on a `safe` route, so that a bad item "
-                    "fails only its own client. Set this only if the server stores a call completely or not "
-                    "at all, or if it overwrites resent items, as InfluxDB does. **Any other server, such as "
-                    "VictoriaMetrics, would store items twice.**"});
+            {.doc = "Declares that resending a rejected call cannot store an item twice. Set it only if the "
+                    "server stores a call completely or not at all, or overwrites resent items. **Any other "
+                    "server would store items twice** when Outrider [isolates a bad "
+                    "item](../batching.md#when-a-batched-call-fails)."});
     v.field(
         "max_items", s.max_items, {1, 10'000},
         {.doc = "The maximum number of items in a batched call. Depending on the format, an item is a "
