@@ -5,6 +5,8 @@
 
 #include <gtest/gtest.h>
 
+#include "tests/base/resource_cap.h"
+
 namespace outrider::body_values_test {
 namespace {
 
@@ -69,7 +71,9 @@ TEST(BodyValues, DepthIsBounded) {
     const auto nested = [](std::size_t depth) {
         return R"({"id": 1, "a": )" + std::string(depth, '[') + std::string(depth, ']') + "}";
     };
-    EXPECT_EQ(at("/id", {nested(1000)}), found("1"));
+    const ResourceCap cap(16);
+    EXPECT_EQ(at("/id", {nested(1022)}), found("1"));
+    EXPECT_EQ(at("/id", {nested(1025)}).kind, kUnreadable);
     EXPECT_EQ(at("/id", {nested(100'000)}).text,
               "cannot be read, because the body is not JSON (it is nested too deeply)");
 }
