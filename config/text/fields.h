@@ -97,7 +97,7 @@ struct Notes {
     bool* given = nullptr;
 
     // Documents the key in Markdown, for the reference and for editors. Links are
-    // relative to docs/reference/.
+    // relative to docs/settings/.
     std::string_view doc{};
 };
 
