@@ -109,7 +109,8 @@ def in_sources(root, pattern, *globs):
 def in_tables(root, page):
     """Returns the names in the first column of a page's tables."""
     cells = re.findall(r"^\| (`[^|]*)\|", (root / "docs" / page).read_text(), re.M)
-    return set(re.findall(r"`(?:outrider_)?([\w ]+)`", " ".join(cells)))
+    spans = re.findall(r"`([^`]+)`", " ".join(cells))
+    return {span.removeprefix("outrider_") for span in spans if re.fullmatch(r"[\w ]+", span)}
 
 
 def alert_rows(root):

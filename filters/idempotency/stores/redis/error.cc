@@ -98,7 +98,7 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis + " rejected the login: correct the user and password in this store's url";
         case RedisError::kNotPermitted:
             return redis +
-                   " rejected a command: grant this user the commands listed in the Redis guide, and access "
+                   " rejected a command: grant this user the commands listed in docs/redis.md, and access "
                    "to keys that begin with the store's prefix: " +
                    quoted(error);
         case RedisError::kLoading:
