@@ -3,8 +3,6 @@
 #include <memory>
 #include <vector>
 
-#include <fmt/format.h>
-#include <fmt/ranges.h>
 #include <openssl/err.h>
 #include <openssl/evp.h>
 #include <openssl/rand.h>

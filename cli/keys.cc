@@ -56,17 +56,9 @@ struct KeysOptions {
     std::string body;
 };
 
+// Dots are escaped too, so that the idempotency key ".." is not read as a step in the path.
 std::string percent_encode(std::string_view text) {
-    std::string out;
-    for (const char c : text) {
-        const auto byte = static_cast<unsigned char>(c);
-        if (ascii_letter(c) || ascii_digit(c) || c == '-' || c == '_') {
-            out += c;
-        } else {
-            out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
-        }
-    }
-    return out;
+    return percent_encoded(text, /*safe=*/"-_");
 }
 
 // Works like failed(), but escapes the reason.

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include <fmt/format.h>
+#include <nlohmann/json.hpp>
 
 #include "base/bytes.h"
 #include "base/printable.h"
@@ -245,11 +246,18 @@ Result<std::string> target_of(const std::string& named, bool force) {
 
 void print_backup_status(const std::string& file, const node::BackupStatus& status, bool json) {
     if (json) {
-        fmt::print(
-            "{{\"file\":\"{}\",\"cluster_id\":\"{}\",\"revision\":{},\"compacted\":{},\"applied_index\":{},"
-            "\"term\":{},\"keys\":{},\"leases\":{},\"bytes\":{},\"sha256\":\"{}\"}}\n",
-            json_escaped(file), status.cluster_id, status.revision, status.compacted, status.applied_index,
-            status.term, status.keys, status.leases, status.bytes, status.sha256);
+        const nlohmann::ordered_json line = {{"file", file},
+                                             {"cluster_id", std::to_string(status.cluster_id)},
+                                             {"revision", status.revision},
+                                             {"compacted", status.compacted},
+                                             {"applied_index", status.applied_index},
+                                             {"term", status.term},
+                                             {"keys", status.keys},
+                                             {"leases", status.leases},
+                                             {"bytes", status.bytes},
+                                             {"sha256", status.sha256}};
+        fmt::print("{}\n", printable_json(line.dump(-1, ' ', /*ensure_ascii=*/false,
+                                                    nlohmann::ordered_json::error_handler_t::replace)));
         return;
     }
     fmt::print(

@@ -18,9 +18,11 @@ const date = time => {
   const t = new Date(time);
   return `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())} `;
 };
+// Writes the same text as rough_duration() in base/units.h.
 const spell = seconds => {
-  const s = Math.max(0, Math.round(seconds));
-  return s < 90 ? s + ' s' : s < 5400 ? Math.round(s / 60) + ' min' : s < 129600 ? Math.round(s / 3600) + ' h' : Math.round(s / 86400) + ' days';
+  const s = Math.max(0, Math.floor(seconds));
+  const [size, unit] = [[86400, 'day'], [3600, 'hour'], [60, 'minute']].find(([size]) => s >= 2 * size) || [1, 'second'];
+  return `${Math.floor(s / size)} ${unit}${s === 1 ? '' : 's'}`;
 };
 const since = (time, now) => h('time', {datetime: time, title: time, class: 'soft'},
   `since ${Date.parse(now) - Date.parse(time) > 86400e3 ? date(time) : ''}${clock(time)} · ${spell((Date.parse(now) - Date.parse(time)) / 1e3)}`);

@@ -9,6 +9,7 @@
 #include <google/protobuf/util/json_util.h>
 #include <openssl/evp.h>
 
+#include "base/hex.h"
 #include "base/random.h"
 #include "base/sha256.h"
 #include "base/wal/durable_file.h"
@@ -92,8 +93,7 @@ BackupStatus status_of(const Loaded& loaded) {
     out.keys = loaded.snapshot.keys;
     out.leases = store.leases().all().size();
     out.bytes = loaded.bytes;
-    for (const unsigned char byte : loaded.digest)
-        out.sha256 += fmt::format("{:02x}", byte);
+    out.sha256 = to_hex(loaded.digest);
     return out;
 }
 

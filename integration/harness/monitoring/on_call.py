@@ -51,7 +51,7 @@ def evil_sidecar():
 def equipped_sidecar():
     """Yields a sidecar that is a leader, uses gossip, serves config version 1, and has a certificate that
     expires soon."""
-    certificate = ROOT.issue(f"{DOMAIN}/ledger", begins=-90 * 86400, lasts=3 * 86400)
+    certificate = ROOT.issue(f"{DOMAIN}/ledger", begins=-90 * 86400, lasts=3 * 86400 + 3600)
     group = {"secret": "s" * 32, "backend": "control"}
     shards = {**group, "partitions": 4, "partition_by": "header:Id"}
     sections = (tls_section(certificate.directory) + toml_table("[leadership.books]", group)

@@ -201,7 +201,7 @@ def test_top_shows_leaders_members_the_version_and_certificates():
     for pattern in (r"serves version 1  outrider \d", r"books +ledger-0 \(this sidecar\) for \d+ seconds? +ledger-0",
                     "shards +4 of 4 partitions have a leader +ledger-0 leads 4",
                     r"ledger-0 +(not )?ready +ledger",
-                    "own +expires in 2 days +spiffe://shop.test/ledger"):
+                    "own +expires in 3 days +spiffe://shop.test/ledger"):
         assert re.search(pattern, text), (pattern, text)
 
 
@@ -211,6 +211,15 @@ def test_top_refuses_other_json():
                                                                    body=body)) as other:
             done = run("top", "--admin", f"127.0.0.1:{other.port}")
         assert done.returncode == 1 and "not an overview" in done.stderr
+
+
+def test_top_refuses_an_invalid_time():
+    with half_healthy() as sidecar:
+        response = json.dumps(overview(sidecar) | {"time": "yesterday"})
+    with app(script=lambda exchange: exchange.reply(fields=[(b"Server", b"outrider")],
+                                                    body=response.encode())) as other:
+        done = run("top", "--admin", f"127.0.0.1:{other.port}")
+    assert done.returncode == 1 and "not an overview" in done.stderr
 
 
 def test_top_passes_no_control_byte_on():

@@ -75,6 +75,7 @@ TEST(RouteLayout, RedirectLoopIsNotIntended) {
     EXPECT_FALSE(first_is_meant({"match.path = '/a'\nredirect.scheme = 'https'"}));
     EXPECT_FALSE(first_is_meant({"match.path_prefix = '/a'\nredirect.prefix = '/a/v2'"}));
     EXPECT_FALSE(first_is_meant({"match.host = 'a.example'\nredirect.host = 'a.example'"}));
+    EXPECT_FALSE(first_is_meant({"match.host = '[::1]'\nredirect.host = '[::1]'"}));
     EXPECT_FALSE(first_is_meant(
         {"match.path = '/a'\nredirect.path = '/b/c'", "match.path_prefix = '/b'\nredirect.path = '/a'"}));
 }
