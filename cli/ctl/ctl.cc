@@ -60,8 +60,10 @@ tls::Options certificate_options(const CtlOptions& options) {
             "names a file");
     const auto identity = uv::read_identity(files);
     if (!identity) throw CLI::ValidationError(identity.error().message);
-    return {files.ca.empty() ? tls::Mode::kPublic : tls::Mode::kMutual, *identity, tls::Offer::kHttp1,
-            options.server_name};
+    return {.mode = files.ca.empty() ? tls::Mode::kPublic : tls::Mode::kMutual,
+            .identity = *identity,
+            .offer = tls::Offer::kHttp1,
+            .server_name = options.server_name};
 }
 
 // The secret is never passed as an option, because other users can read a command line.
