@@ -49,8 +49,11 @@ void take_step(const std::shared_ptr<RunningSearch>& running) {
         KeySearch& search = running->search;
         for (KeyView& entry : page->keys) {
             if (!search.filter.matches(entry) || running->seen.contains(entry.id)) continue;
-            if (search.per_key_max != 0 && ++running->found_per_key[entry.label.key] > search.per_key_max)
-                continue;
+            if (search.per_key_max != 0) {
+                std::size_t& count = running->found_per_key[entry.label.key];
+                if (count == search.per_key_max) continue;
+                ++count;
+            }
             running->seen.insert(entry.id);
             running->found.push_back(std::move(entry));
         }
