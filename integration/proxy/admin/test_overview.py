@@ -198,7 +198,8 @@ def test_top_prints_once_when_stdout_is_no_terminal(pair):
 def test_top_shows_leaders_members_the_version_and_certificates():
     with equipped_sidecar() as sidecar:
         text = run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout
-    for pattern in (r"serves version 1  outrider \d", r"books +ledger-0 \(this sidecar\) for \d+ seconds? +ledger-0",
+    for pattern in (r"serves version 1  outrider \d",
+                    r"books +ledger-0 \(this sidecar\) for \d+ seconds? +ledger-0",
                     "shards +4 of 4 partitions have a leader +ledger-0 leads 4",
                     r"ledger-0 +(not )?ready +ledger",
                     "own +expires in 3 days +spiffe://shop.test/ledger"):
