@@ -118,7 +118,8 @@ void TcpStream::fix_receive_buffer_if_near() {
     const int window_max = 2 * kNearClientBuffer;
     ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &kNearClientBuffer, sizeof kNearClientBuffer);
     ::setsockopt(fd(), IPPROTO_TCP, TCP_WINDOW_CLAMP, &window_max, sizeof window_max);
-    if (std::exchange(receive_window_, Window::kWide) == Window::kNarrowThenGrowing) unlock_buffers(fd());
+    if (receive_window_ == Window::kNarrowThenGrowing) unlock_buffers(fd());
+    receive_window_ = Window::kWide;
 }
 
 // A libuv handle cannot move, and always closes its descriptor. So this stream gets a duplicate descriptor.
