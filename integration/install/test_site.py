@@ -25,7 +25,7 @@ pytestmark = [
 # Each search must find this page among its first three results.
 SEARCHES = {
     "quick start": "project/overview",
-    "TTL": "clients",
+    "TTL": "key-stores",
     "retention": "retention",
     "GDPR": "retention",
     "409": "clients",
@@ -41,7 +41,7 @@ SEARCHES = {
     "zero downtime": "restarts",
     "high availability": "production",
     "guarantees": "guarantees",
-    "limitations": "project/overview",
+    "limitations": "guarantees",
     "troubleshooting": "troubleshooting",
     "glossary": "glossary",
     "FAQ": "troubleshooting",
