@@ -251,6 +251,7 @@ def test_the_mark_decides_on_an_exactly_once_route(old):
 
 
 @pytest.mark.parametrize("old", ["log", "redis"])
+@pytest.mark.slow
 def test_a_crashed_copy_is_resolved_as_executed_only_if_that_stops_its_retry(old):
     def refusal(sidecar, *words):
         done = keys_command(sidecar, "resolve", "unmarked", "--store", "old", "--executed", *words)
@@ -268,7 +269,7 @@ def test_a_crashed_copy_is_resolved_as_executed_only_if_that_stops_its_retry(old
                     wait_until(lambda: cut_off.waiting == 2)
                     sidecar.kill()
             cut_off.open()
-            clock.advance(60)
+            clock.advance(600)  # past attempt_end
             sidecar.start()
             wait_until(lambda: len(listed(sidecar, "--store", "old", "--state", "unknown")) == 2)
             for words in [], ["--status", "402"]:
