@@ -14,6 +14,7 @@ from harness.feature_proxies import outrider_config
 
 PODS_PER_SLICE = 100
 EVENTS = 100
+IDLE_MICROS = 5000  # of CPU time during idle()
 CLUSTER = ('[[cluster]]\nname = "pods"\ndiscover = "kubernetes:pods:http"\n'
            '[[route]]\nlistener = "bench"\ncluster = "pods"\nmatch.path = "/pods"\n')
 
@@ -64,13 +65,17 @@ def start_api_server(lab: Lab, pods: int, events: queue.Queue[bytes]) -> list[st
 
 
 def wait_for_endpoint(admin: int, endpoint: str) -> None:
-    """Asks rarely, because the page costs the sidecar CPU time for each endpoint."""
     for _ in range(60):
         time.sleep(0.5)
         with urllib.request.urlopen(f"http://127.0.0.1:{admin}/clusters") as response:
             if f'"{endpoint}:1"'.encode() in response.read():
                 return
     raise Failed(f"the sidecar did not learn of {endpoint}")
+
+
+def idle() -> int:
+    time.sleep(0.2)
+    return 1
 
 
 def updates(pods: int, gap: float) -> Maker:
@@ -92,9 +97,16 @@ def updates(pods: int, gap: float) -> Maker:
             for line in lines:
                 events.put(line.encode() + b"\n")
                 time.sleep(gap)
-            wait_for_endpoint(admin, address(0, replaced + PODS_PER_SLICE - 1))
+            time.sleep(0.5)
+            while sidecar.cpu_us(idle) > IDLE_MICROS:
+                pass
             return EVENTS
-        return lambda: sidecar.cpu_us(work)
+
+        def probe() -> float:
+            spent = sidecar.cpu_us(work)
+            wait_for_endpoint(admin, address(0, replaced + PODS_PER_SLICE - 1))
+            return spent
+        return probe
     return make
 
 

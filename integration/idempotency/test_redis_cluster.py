@@ -66,6 +66,7 @@ def test_each_master_holds_its_keys_and_operators_find_them(backend, denied):
         assert all(look(sidecar, key, route="keys")["id"] == ids[key] for key in KEYS)
         assert keys_command(sidecar, "resolve", KEYS[0], ids[KEYS[1]], "--executed").returncode == 0
         problem_of(post_to_store(sidecar, KEYS[1]), 409, "done")
+        assert keys_command(sidecar, "resolve", *KEYS[:2], "--executed").stderr.count("is known") == 2
         nodes.first_owner("outrider:v3:unknown").ask("DEL", "outrider:v3:unknown")
         wait_until(lambda: store_page(sidecar).get("unknown") == len(KEYS) - 2, DEADLINE, "the count", 0.1)
         assert store_page(sidecar)["ok"]

@@ -320,7 +320,7 @@ def test_a_key_lasts_for_its_ttl_and_at_least_until_attempt_end(subject):
 @every_store
 def test_resolve_prefers_the_only_unknown_outcome_among_the_entries_of_a_key(subject):
     with endpoints(Turns(SUCCEEDS, closes)) as (app,):
-        sidecar, key = subject.sidecar, fresh_key("a,b")
+        sidecar, key = subject.sidecar, fresh_key("a&b")
         body = keyed_route("refunds", match={"path": "/refund"}) + keyed_body(app.port)
         assert sidecar.reload(body + subject.store.table())[0] == 200
         assert post(sidecar, key).status == 201
@@ -334,14 +334,18 @@ def test_resolve_prefers_the_only_unknown_outcome_among_the_entries_of_a_key(sub
 @pytest.mark.parametrize("subject", ["redis"], indirect=True)
 def test_resolve_scans_redis_only_for_completed_keys_and_then_once(subject):
     with endpoints(closes) as (app,):
-        sidecar, redis = subject.serve(app.port), subject.store.redis
+        def count_scans():
+            script = "return tonumber(redis.call('INFO', 'commandstats'):match('_scan:calls=(%d+)') or 0)"
+            return int(subject.store.redis.ask("EVAL", script, "0").removeprefix(b":"))
+
+        sidecar = subject.serve(app.port)
         keys = [cut(sidecar) for _ in range(5)]
-        scans = redis.calls("scan")
+        scans = count_scans()
         resolve(sidecar, *keys, "--executed")
-        assert redis.calls("scan") == scans
+        assert count_scans() == scans
         errors = resolve(sidecar, *keys, "absent", "--executed", code=1)
         assert (errors.count("outcome is known"), errors.count("no entry")) == (5, 1)
-        assert redis.calls("scan") == scans + 1
+        assert count_scans() == scans + 1
         for query in ("keys=", "keys=a,,b", "keys=%zz", "keys=a&route=all"):
             assert sidecar.admin(f"/idempotency/keys?{query}").status == 400
 

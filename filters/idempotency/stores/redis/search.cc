@@ -15,6 +15,7 @@ namespace redis_search {
 
 constexpr std::size_t kSetsPerStep = 128;
 constexpr std::size_t kKeysPerStep = 2000;
+constexpr std::size_t kFoundTagsMax = 10'000;
 // These are the COUNT arguments of SCAN. With either value, a step takes Redis a few milliseconds. A search
 // for one idempotency key can use the larger value, because few names match, and only the matching entries
 // are read.
@@ -145,6 +146,7 @@ void RedisSearch::find(const Digest& id, const std::function<void(Result<PeekedK
         Result<PeekedKey> result_if_not_found = PeekedKey{};
     };
     const auto probes = std::make_shared<Probes>();
+    if (const auto known = found_tags_.find(id); known != found_tags_.end()) last_tag_ = known->second;
     const auto key_at = [id, first = last_tag_](std::size_t i) {
         return RedisKey{.tag = (first + i) % kRedisTags, .id = id};
     };
@@ -266,7 +268,10 @@ void RedisSearch::read_keys(const KeyQuery& query, const std::vector<RedisKey>& 
         }
         if (!key) *result = key.error();
         if (!result->ok()) return false;
-        if (redis_search::matches(query, *key)) result->value().keys.push_back(std::move(key->view));
+        if (!redis_search::matches(query, *key)) return true;
+        if (found_tags_.size() == redis_search::kFoundTagsMax) found_tags_.clear();
+        if (!query.any_key.empty()) found_tags_[keys[i].id] = keys[i].tag;
+        result->value().keys.push_back(std::move(key->view));
         return true;
     };
 

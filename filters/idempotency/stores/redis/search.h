@@ -11,6 +11,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -80,6 +81,9 @@ class RedisSearch {
 
     // An operator resolves the key that was just found, so the next search begins with this tag.
     std::size_t last_tag_ = 0;
+
+    // The same for the results of searches for several keys. It is emptied when it is full.
+    std::map<Digest, std::size_t> found_tags_;
 
     // Counts all commands that have read open keys, which measures the cost of a count.
     std::uint64_t open_key_commands_ = 0;
