@@ -350,8 +350,6 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         // the owner relies on blocked() to tell whether it may close or reuse the stream.
         if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
-        if (stream->receive_window_ != Window::kWide && data.size() >= kWideningRead) stream->widen_window();
-
         // Only a small read ends kLarge, because the last read of a large body is usually smaller than kRead.
         if (data.size() < kMediumReadMin) {
             stream->last_read_ = ReadSize::kSmall;
@@ -363,6 +361,10 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         } else {
             stream->on_read(data);
         }
+
+        // If the owner has paused, a wider window would only fill the kernel's buffer.
+        if (stream->receive_window_ != Window::kWide && data.size() >= kWideningRead && stream->reading_)
+            stream->widen_window();
         return;
     }
 

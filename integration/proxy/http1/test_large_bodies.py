@@ -50,6 +50,14 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
             (len(sent or b""), len(returned))}
 
 
+def test_a_spliced_upload_is_still_recognized_as_a_duplicate():
+    with app() as upstream, proxy_for(upstream) as sidecar, sidecar.client() as client:
+        for body in BODY, BODY[:60_000] + bytes(len(BODY) - 60_000), BODY:
+            assert ask(client, method="POST", body=body).body == body
+        wait_until(lambda: len(sidecar.access_lines()) == 3)
+        assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, "forwarded"]
+
+
 def test_clients_get_only_their_own_bytes_while_others_stall_and_reset():
     def visit(number):
         body = bytes([number]) * 600_000
