@@ -18,6 +18,10 @@ std::uint64_t nanos(Instant now) {
     return static_cast<std::uint64_t>(std::max<Duration::rep>(0, now.time_since_epoch().count()));
 }
 
+// A table shrinks once it has this many slots for each key, beyond those of a small table.
+constexpr std::size_t kSparseFactor = 8;
+constexpr std::size_t kSmallSlots = 32;
+
 // At least one slot stays empty, so that each search ends.
 std::size_t slots_for(std::size_t keys) {
     return keys + keys / 3 + 1;
@@ -88,7 +92,8 @@ RateDecision RateTable::take(std::uint64_t key_hash, Instant now) {
             ++overflowed_;
             return overflow_.take(scale_, now);
         }
-        if (slots_.size() < slots_for(keys_ + 1)) grow();
+        const bool is_sparse = slots_.size() > kSmallSlots + kSparseFactor * keys_;
+        if (is_sparse || slots_.size() < slots_for(keys_ + 1)) resize(scale_.ticks(now));
         slot = find(key_hash);  // slots may have moved
         slots_[slot] = Slot{.hash = key_hash, .bucket = {}};
         ++keys_;
@@ -104,12 +109,16 @@ std::size_t RateTable::find(std::uint64_t hash) const {
     return slot;
 }
 
-void RateTable::grow() {
-    const std::size_t size = slots_for(std::min(2 * keys_, keys_max_));
-    const std::vector<Slot> former = std::exchange(slots_, std::vector<Slot>(size));
-    for (const Slot& slot : former) {
-        if (slot.hash != 0) slots_[find(slot.hash)] = slot;
-    }
+// Full buckets are dropped first. The sweep leaves them in one part of the table, so they would form one long
+// chain in a smaller table.
+void RateTable::resize(std::uint64_t now_ticks) {
+    std::vector<Slot> kept = std::move(slots_);
+    std::erase_if(kept, [&](const Slot& slot) { return slot.hash == 0 || slot.bucket.full(now_ticks); });
+    keys_ = kept.size();
+    slots_ = std::vector<Slot>(slots_for(std::min(2 * keys_ + 1, keys_max_)));
+    sweep_position_ = 0;
+    for (const Slot& slot : kept)
+        slots_[find(slot.hash)] = slot;
 }
 
 void RateTable::sweep(std::uint64_t now_ticks) {

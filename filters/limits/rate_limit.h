@@ -81,8 +81,8 @@ class RateBucket {
 inline constexpr std::size_t kRateSweepSlots = 8;
 inline constexpr std::size_t kRateBytesPerKey = 22;
 
-// Holds one bucket for each key, all with the same rate and burst. The table doubles as keys arrive, up to
-// kRateBytesPerKey * keys_max + 64 bytes, and never shrinks.
+// Holds one bucket for each key, all with the same rate and burst. The table grows and shrinks as new keys
+// arrive, and takes at most kRateBytesPerKey * keys_max + 64 bytes.
 //
 //   * A key is its 64-bit hash, so colliding keys share a bucket. Clients choose their keys, so the hash must
 //     be keyed with a per-process secret. Otherwise an attacker could target another client's bucket or make
@@ -118,7 +118,10 @@ class RateTable {
 
     void sweep(std::uint64_t now_ticks);
     void erase(std::size_t slot);
-    void grow();
+
+    // Makes room for twice the keys that are in use.
+    void resize(std::uint64_t now_ticks);
+
     std::size_t next(std::size_t slot) const { return slot + 1 == slots_.size() ? 0 : slot + 1; }
 
     RateScale scale_;

@@ -195,11 +195,10 @@ TEST(RateTable, MemoryFollowsTheKeysInUse) {
     for (const std::uint64_t key : known)
         ASSERT_FALSE(table.take(key, t0).allowed) << "growth has lost a bucket";
 
-    // Each bucket is full again after a second, so new keys take the place of old ones.
-    const std::size_t bytes = table.bytes();
-    for (int i = 0; i < 50'000; ++i)
-        table.take(random.next(), t0 + 1s + i * 1ms);
-    EXPECT_EQ(table.bytes(), bytes);
+    // Each bucket is full again after a second, so only the last 100 keys are in use.
+    for (int i = 0; i < 5000; ++i)
+        table.take(random.next(), t0 + 1s + i * 10ms);
+    EXPECT_LT(table.bytes(), 1000 * kRateBytesPerKey);
 }
 
 TEST(RateTable, AMillionRandomKeysStayBounded) {
