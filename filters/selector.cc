@@ -98,9 +98,11 @@ std::optional<std::string_view> credentials(const Context& context, bool with_ac
     if (!cookies.empty()) lines.push_back("cookie: " + cookies);
     for (const http::FieldRef& field : context.edits.received_fields()) {
         if (field.id == http::FieldId::kCookie && !cookies.empty()) continue;
-        if (is_compared_credential(context, field) ||
-            (with_accounts && is_compared(context, field, FieldKind::kAccount))) {
-            const std::string_view name = context.request->name(field);
+        const std::string_view name = context.request->name(field);
+        const FieldKind kind = field_kind(name);
+        const bool names_caller =
+            kind == FieldKind::kCredential || (with_accounts && kind == FieldKind::kAccount);
+        if (names_caller && is_compared(context, field, kind)) {
             const std::string_view value = context.request->value(field);
             std::string& line = lines.emplace_back(to_lower(name).append(": "));
             if (iequals(name, kClientCertHeader)) {

@@ -90,8 +90,11 @@ void append_addresses(std::string& out, const Context& context) {
     // A header cannot contain a line break, so the text is unambiguous.
     const auto append = [&out](std::string_view name, std::string_view value) {
         if (!is_address_field(name)) return;
-        std::ranges::transform(name, std::back_inserter(out), ascii_lower);
-        out.append(":").append(value).append("\n");
+        const auto name_begin = static_cast<std::ptrdiff_t>(out.size());
+        out.append(name);
+        std::transform(out.begin() + name_begin, out.end(), out.begin() + name_begin,
+                       [](char c) { return ascii_lower(c); });
+        out.append(":").append(value).push_back('\n');
     };
     for (const http::FieldRef& field : context.request->all())
         if (!field.dropped) append(context.request->name(field), context.request->value(field));

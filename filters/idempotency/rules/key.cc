@@ -1,7 +1,9 @@
 #include "filters/idempotency/rules/key.h"
 
 #include <algorithm>
+#include <array>
 #include <cstring>
+#include <utility>
 #include <vector>
 
 #include "base/address.h"
@@ -290,11 +292,29 @@ class DigestWriter {
         raw(bytes ? "1" : "0");
         if (bytes) part(*bytes);
     }
-    void raw(std::string_view bytes) { sha_.add(bytes); }
-    Digest finish() { return {sha_.finish()}; }  // must be the last call
+    void raw(std::string_view bytes) {
+        if (bytes.size() > pending_.size() - pending_size_) flush();
+        if (bytes.size() > pending_.size()) {
+            sha_.add(bytes);
+            return;
+        }
+        pending_size_ += bytes.copy(pending_.data() + pending_size_, bytes.size());
+    }
+
+    // Must be the last call.
+    Digest finish() {
+        flush();
+        return {sha_.finish()};
+    }
 
   private:
+    void flush() { sha_.add({pending_.data(), std::exchange(pending_size_, 0)}); }
+
     Sha256 sha_;
+
+    // Collects short parts, because a call into OpenSSL costs more than hashing them.
+    std::array<char, 256> pending_;
+    std::size_t pending_size_ = 0;
 };
 
 }  // namespace
