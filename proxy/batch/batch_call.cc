@@ -481,7 +481,8 @@ void BatchLayer::Batch::record_proof(bool split) {
 void BatchLayer::Batch::check_lone_response() {
     if (status_ / 100 != 2) return;
     history_->headers.record(std::move(line_hashes_));
-    if (body_truncated_ || !inflate_response()) return;
+    UnreadCharge parser;
+    if (body_truncated_ || !inflate_response() || !layer_->reserve_parser(parser, response_body_)) return;
     record_proof(layer_->splitter_.split(items(), response_body_, *history_).ok());
 }
 
@@ -499,8 +500,12 @@ void BatchLayer::Batch::split_response() {
     }
 
     inflate_response();
-    const auto split = layer_->splitter_.split(items(), response_body_, *history_);
-    if (settings.keeps_format()) record_proof(split.ok());
+    UnreadCharge parser;
+    const bool has_memory = layer_->reserve_parser(parser, response_body_);
+    const Result<filters::BatchSplitter::Parts> split =
+        has_memory ? layer_->splitter_.split(items(), response_body_, *history_)
+                   : Error{"there is not enough memory to parse the batch response"};
+    if (has_memory && settings.keeps_format()) record_proof(split.ok());
     if (!split && slots_.size() > 1 && request_->route->settings->safe) {
         send_halves();
         return;

@@ -2,10 +2,15 @@
 
 #include <atomic>
 
+#include <xxhash.h>
+
+#include "base/json/body_values.h"
+#include "base/random.h"
 #include "filters/batch/batch_lines.h"
 #include "filters/batch/batch_request.h"
 #include "proxy/batch/batch_parts.h"
 #include "proxy/layers/stored_response.h"
+#include "proxy/request/body_queue.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
@@ -84,6 +89,18 @@ ResponseHandle BatchLayer::handle(const Ref<Request>& request, ResponseSink& sin
 BatchOutcome BatchLayer::proof_of(std::uint64_t target) const {
     if (!settings_.keeps_format()) return BatchOutcome::kShared;
     return proofs_.outcome(target, worker_.loop().now());
+}
+
+// The memory counts like unread input, because it is free again before evicting a client could help.
+bool BatchLayer::reserve_parser(UnreadCharge& charge, std::string_view body) const {
+    const bool parses = settings_.format != BatchFormat::kLines && settings_.format != BatchFormat::kInflux;
+    if (!parses || body.size() <= BodyQueue::kSmallMax) return true;
+
+    // The charge comes before the check, so that two workers cannot both get the same memory.
+    charge.set(worker_.budget(), memory_to_read(body));
+    if (worker_.budget().free_bytes() >= 0) return true;
+    charge.clear();
+    return false;
 }
 
 // ---- queues -----------------------------------------------------------------------------------------------
@@ -255,7 +272,15 @@ void BatchLayer::Part::on_whole_body() {
     std::string timestamp;
     if (settings.format == BatchFormat::kInflux)
         timestamp = filters::influx_timestamp(context.target, distinct_unix_nanos(layer_->worker_));
-    auto decision = layer_->admission_.decide(plain ? std::string_view(*plain) : body, timestamp);
+    const std::string_view text = plain ? std::string_view(*plain) : body;
+    UnreadCharge parser;
+    if (!layer_->reserve_parser(parser, text)) {
+        on_body_refused(/*too_large=*/false);
+        return;
+    }
+    auto decision = layer_->admission_.decide(text, timestamp);
+    parser.clear();
+
     using BatchFit = filters::BatchAdmission::BatchFit;
     if (decision.fit == BatchFit::kRefused) {
         fail({Failure::kBatchMember, std::move(decision.reason)});
@@ -277,10 +302,12 @@ void BatchLayer::Part::on_whole_body() {
     // array either, unless the server numbers its results (`renumber`). So treat requests with a single
     // string as a separate target. The layer then learns separately whether their responses can be split.
     // The rest of the body is part of the target too, because it may select a model with other responses.
-    target = filters::key_hash(
-        fmt::format("{} {} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
-                    context.authority, filters::without_parameters(context.target, settings.ignore_query),
-                    decision.rest));
+    const std::string path = filters::without_parameters(context.target, settings.ignore_query);
+    target = mix64(2 * std::uint64_t{context.choice} +
+                   (decision.single_text && settings.renumber.empty() ? 1 : 0));
+    for (const std::string_view piece :
+         {context.authority, std::string_view(path), std::string_view(decision.rest)})
+        target = XXH3_64bits_withSeed(piece.data(), piece.size(), target);
     const BatchOutcome proof = layer_->proof_of(target);
     if (proof == BatchOutcome::kUnsplittable) {
         send_alone(proof);
@@ -345,7 +372,10 @@ void BatchLayer::Part::send_alone(BatchOutcome why) {
 void BatchLayer::Part::queue(std::string_view rest) {
     // The length prefix makes the key unambiguous, so that a header value cannot be mistaken for part of
     // `rest`.
-    std::string key = std::to_string(rest.size()).append(":").append(rest);
+    constexpr std::size_t kLengthAndAddressBytes = 96;
+    std::string key;
+    key.reserve(rest.size() + request->context.batch_group.size() + kLengthAndAddressBytes);
+    key.append(std::to_string(rest.size())).append(":").append(rest);
     filters::append_addresses(key, request->context);
     group_ = layer_->group_for(std::move(key.append(request->context.batch_group)));
     if (!group_) {

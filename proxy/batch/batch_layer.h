@@ -28,6 +28,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/budget.h"
 #include "base/list.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
@@ -81,6 +82,10 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     void count(filters::BatchOutcome outcome) const {
         metrics_.outcomes[static_cast<std::size_t>(outcome)]->add();
     }
+
+    // Counts in `charge` what parsing `body` takes. Returns false, and counts nothing, if that does not fit
+    // in the memory budget. The charge must end with the current event.
+    bool reserve_parser(UnreadCharge& charge, std::string_view body) const;
 
     // Says whether the responses of `target` can be split: kShared (yes), kUnproven or kUnsplittable.
     filters::BatchOutcome proof_of(std::uint64_t target) const;

@@ -2,6 +2,7 @@
 import hpack
 import pytest
 
+from harness.protocols.frames import FrameClient, data, head, headers, reset
 from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, ask, cluster, route
 from harness.wire import RawClient
@@ -44,3 +45,27 @@ def test_a_large_token_stays_out_of_the_tables_of_later_proxies(served):
             served, client, [("Authorization", "Bearer " + "t" * 4096), ("Cookie", "a=b"), ("X-Other", "1")])
     assert [isinstance(line, hpack.NeverIndexedHeaderTuple) for line in (token, cookie, other)] \
         == [True, True, False]
+
+
+@pytest.mark.parametrize("kind", ["grpc", "json"])
+def test_calls_with_tokens_keep_their_own_heads_bodies_and_trailers(served, kind):
+    upstream, sidecar = served
+    with FrameClient(sidecar.port) as client:
+        calls, output = {}, b""
+        for letter in "abcdef":
+            number = client.new_id()
+            more = [("content-type", f"application/{kind}"), ("authorization", letter * 4096)]
+            output += headers(number, head(f"/{kind}/{letter}", "POST", more), end=False)
+            # Some calls are canceled in the same read that starts them.
+            if letter in "bd":
+                output += reset(number)
+            else:
+                output += data(number, letter.encode()) + headers(number, [("x-last", letter)])
+                calls[letter] = number
+        client.send(output)
+
+        for letter, number in calls.items():
+            assert client.response(number).status == 200
+            (seen,) = (one for one in upstream.streams if one.path == f"/{kind}/{letter}")
+            assert (seen.fields["authorization"], seen.body, seen.trailers) \
+                == (letter * 4096, letter.encode(), {} if kind == "grpc" else {"x-last": letter})

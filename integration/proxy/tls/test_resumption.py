@@ -1,10 +1,12 @@
 """Only a `public` listener resumes TLS sessions (docs/tls.md)."""
+import functools
 import ssl
 
 import pytest
 
 from harness import clock
-from harness.protocols.pki import LEDGER, ROOT, WEB, ReturningClient, TlsClient, TlsSidecar
+from harness.protocols.frames import FrameClient
+from harness.protocols.pki import LEDGER, ROOT, WEB, ReturningClient, TlsClient, TlsSidecar, client_context
 from harness.sidecar import route, wait_until
 
 BODY = route(respond={"body": "here"})
@@ -25,6 +27,15 @@ def test_every_worker_resumes_a_session_also_after_a_reload(version):
         assert sidecar.reload(route(respond={"body": "changed"}))[0] == 200
         assert client.resumes(sidecar.port) and client.protocol == "http/1.1"
         assert client.session.ticket_lifetime_hint in (3599, 3600)
+
+
+def test_http2_works_in_a_resumed_session(version):
+    with TlsSidecar(BODY, tls="public") as sidecar:
+        wrap, session = client_context(None, version, ["h2"]).wrap_socket, None
+        for resumed in False, True, True:
+            with FrameClient(sidecar.port, wrap=functools.partial(wrap, session=session)) as client:
+                assert client.get().body == b"here" and client.sock.session_reused == resumed
+                session = client.sock.session
 
 
 def test_a_new_certificate_ends_all_sessions(version):
