@@ -54,8 +54,8 @@ TEST(Requests, DepthInsideOfStringsDoesNotCount) {
 
 TEST(Requests, ARefusalQuotesWithoutBreakingTheJson) {
     const HttpResponse reply = refuse(Code::kInvalidArgument, "a \"quoted\"\n\xff text");
-    EXPECT_EQ(reply.body, R"({"error":"a \"quoted\"\u000a\ufffd text",)"
-                          R"("message":"a \"quoted\"\u000a\ufffd text","code":3})");
+    const std::string text = std::string(R"("a \"quoted\"\n)") + "\ufffd text\"";
+    EXPECT_EQ(reply.body, R"({"error":)" + text + R"(,"message":)" + text + R"(,"code":3})");
 }
 
 TEST(Errors, StatusesAreThoseOfEtcdsGateway) {

@@ -60,7 +60,8 @@ std::string with_hash_tag(std::string_view prefix) {
     return has_hash_tag(plain + tag) ? plain + tag : tag + plain;
 }
 
-// Parses a redirect such as "MOVED 3999 10.0.0.1:6381". Redis does not put brackets around an IPv6 address.
+// Parses a redirect such as "MOVED 3999 10.0.0.1:6381". Redis does not put brackets around an IPv6 address,
+// and may leave the host empty, so split_host_port() does not fit.
 std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from) {
     if (reply.type != REDIS_REPLY_ERROR) return std::nullopt;
     const std::string_view error = text_of(reply);
