@@ -21,11 +21,18 @@ void refuse_unknown_annotations(const Workload& workload) {
         for (auto entry = all->begin(); all->is_object() && entry != all->end(); ++entry) {
             if (!entry.key().starts_with(kPrefix)) continue;
             const std::string name = entry.key().substr(kPrefix.size());
-            if (contains(known, name)) continue;
-            throw InjectRefusal{
-                fmt::format("unknown annotation {}{}; correct or delete it. The annotations under {} are: {}",
-                            config::printable(entry.key()), config::did_you_mean(name, known), kPrefix,
-                            fmt::join(known, ", "))};
+            if (!contains(known, name)) {
+                throw InjectRefusal{fmt::format(
+                    "unknown annotation {}{}; correct or delete it. The pod annotations under {} are: {}",
+                    config::printable(entry.key()), config::did_you_mean(name, known), kPrefix,
+                    fmt::join(known, ", "))};
+            }
+            // Only keys-secret is also read from the workload. Tools such as Kustomize annotate both places.
+            if (name != "keys-secret" && !workload.annotations().contains(entry.key())) {
+                throw InjectRefusal{fmt::format(
+                    "the annotation {} has no effect on the workload; move it to the pod template",
+                    entry.key())};
+            }
         }
     }
 }

@@ -5,8 +5,9 @@
 
 namespace outrider::cli {
 
-// Throws InjectRefusal if the workload or its pod template has any other annotation under `outrider/`.
-// Ignoring a misspelled one would silently drop what it asks for, such as an exactly-once route.
+// Throws InjectRefusal if the workload or its pod template has any other annotation under `outrider/`, or
+// if a pod annotation is only on the workload. Ignoring it would silently drop what it asks for, such as an
+// exactly-once route.
 void refuse_unknown_annotations(const Workload& workload);
 
 }  // namespace outrider::cli

@@ -409,6 +409,14 @@ TEST(Inject, RefusesAnUnknownAnnotation) {
     EXPECT_EQ(refusal(annotated(shop(), "example.com/outrider: x"), {.keys_secret = "db"}), "no refusal");
 }
 
+TEST(Inject, RefusesAPodAnnotationThatIsOnlyOnTheWorkload) {
+    Json workload = Output(deployment()).objects.at(0);
+    workload["metadata"]["annotations"]["outrider/upstream"] = "localhost:8000";
+    EXPECT_PART(refusal(workload.dump(), {.no_keys = true}), "move it to the pod template");
+    workload["spec"]["template"]["metadata"]["annotations"]["outrider/upstream"] = "localhost:8000";
+    EXPECT_EQ(refusal(workload.dump(), {.no_keys = true}), "no refusal");
+}
+
 TEST(InjectAgain, WrapsANewCommandAndKeepsTheHealthCheck) {
     Json workload =
         Output(deployment("readinessProbe: { httpGet: { port: 80 } }"), {.exec = true}).objects[0];
