@@ -314,7 +314,9 @@ def test_nodes_without_a_secret_stay_connected_during_a_rolling_upgrade(mode):
 
 
 def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_last():
-    with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}, PREVIOUS) as system:
+    # Restarting all nodes takes about 8 s. As the changelog warns, a shorter lease can lapse meanwhile.
+    with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}, PREVIOUS,
+                         lease=30) as system:
         system.restart_nodes_together()
         system.restart_sidecars()
         system.switch_ctl(CONTROL_SECRET)

@@ -22,9 +22,9 @@ class RollingRestarts:
     that the nodes, the sidecars and `ctl` start with.
     """
 
-    def __init__(self, control_plane, control, program=PROGRAM):
+    def __init__(self, control_plane, control, program=PROGRAM, lease=10):
         self.control_plane, self.control = control_plane, control
-        self.group = Group(lease=10, hold="30s", control_plane=control_plane)
+        self.group = Group(lease=lease, hold="30s", control_plane=control_plane)
         self.tables = ""
         for sidecar in self.group.sidecars:
             sidecar.base = sidecar.body
