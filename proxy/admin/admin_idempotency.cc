@@ -211,9 +211,11 @@ void resolve_entry(Server& server, const AdminRequest& request, const Resolution
         }
         if (wanted.outcome == Resolution::kExecuted && idempotency::is_void_copy(entry) &&
             !is_part_of_move(server.snapshot().settings, name)) {
-            done(admin_problem(409,
-                               "the key's outcome is recorded in another store, to which its exactly-once "
-                               "route is moving; resolve it on a sidecar that has previous_store"));
+            done(
+                admin_problem(409,
+                              "the key's outcome is recorded in another store, to which its exactly-once "
+                              "route is moving; resolve it on a sidecar that has previous_store. If you gave "
+                              "up the move, name that other store as previous_store first"));
             return;
         }
         Resolution resolution = wanted;

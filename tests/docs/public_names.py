@@ -131,11 +131,11 @@ def main():
         listed |= present
         (root / LIST).write_text("".join(f"{line}\n" for line in sorted(listed)))
 
-    problems = [f"removed or changed, which breaks the compatibility policy: {line}"
+    problems = [f"removed or changed, which needs an upgrade step in the changelog: {line}"
                 for line in sorted(listed - present)]
     problems += [f"missing from {LIST}: {line}" for line in sorted(present - listed)]
     if present - listed:
-        problems.append(f"If these names are meant to stay until 2.0, run {' '.join(sys.argv)} --update")
+        problems.append(f"If these names are meant to be public, run {' '.join(sys.argv)} --update")
     sys.exit("\n".join(problems) or 0)
 
 

@@ -1,4 +1,3 @@
-{{- /* `tls` is missing when a release of an older chart is upgraded with --reuse-values. */ -}}
 {{- $tls := .Values.tls -}}
 {{- if and (not $tls.mode) (or $tls.secretName $tls.operators) -}}
 {{- fail "tls.secretName and tls.operators need tls.mode: optional for a running control plane, mutual for a new one" -}}
