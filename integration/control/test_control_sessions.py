@@ -294,3 +294,21 @@ def test_ctl_reports_each_write_as_done_while_leaders_are_killed():
             "they are closed, but for those whose leader died"
     finally:
         control_plane.stop()
+
+
+@pytest.mark.slow
+def test_a_retry_is_recognized_although_its_own_writes_make_it_scan_too_much(control_plane):
+    # Each count passes 2,100 puts, and on a retry also as many stored keys. Only the retry is over the limit.
+    count = {"request_range": {"key": text("scan/"), "range_end": text("scan0"), "count_only": True}}
+    operations = [{"request_put": {"key": text(f"scan/{i}")}} for i in range(2100)] + [count] * 2100
+    body = {"success": [{"request_txn": {"success": operations[i:i + 70]}} for i in range(0, 4200, 70)]}
+    body["success"] = [{"request_txn": {"success": body["success"][i:i + 30]}} for i in (0, 30)]
+    node = control_plane.nodes[0]
+    session = opened(node)
+    node.call("/kv/txn", body, session=(session, 1))
+    # 412 says that the command took effect, but that its response was too large to store.
+    for sequence, status in (1, 412), (2, 429):
+        with pytest.raises(Refused) as caught:
+            node.call("/kv/txn", body, session=(session, sequence))
+        assert caught.value.status == status
+    assert version(node, "scan/0") == 1

@@ -42,9 +42,10 @@ class UnaryCall final : public BufferedCall {
     void send_leases();
     void send_leader();
     void send_members() { respond(responder().members(server_.members())); }
-    void respond_while_full();
+    void refuse_unless_applied();
 
     Step after_read_ = nullptr;
+    store::Status refusal_ = store::Status::kOk;  // for refuse_unless_applied()
 };
 
 void UnaryCall::run() {
@@ -152,17 +153,20 @@ void UnaryCall::propose(store::Command command) {
         node().propose(*this, std::move(command));
         return;
     }
-    if (status == store::Status::kNoSpace && session_.sequence != 0) {
-        read_then(&UnaryCall::respond_while_full);
+    const bool depends_on_state =
+        status == store::Status::kNoSpace || status == store::Status::kResponseTooLarge;
+    if (depends_on_state && session_.sequence != 0) {
+        refusal_ = status;
+        read_then(&UnaryCall::refuse_unless_applied);
         return;
     }
     refuse(api::problem_of(status));
 }
 
-// Responds to a command in a client session while the store is full. Runs after a linearizable read. The
-// command may be a retry of one that was applied, perhaps the one that filled the store. Such a retry must
-// get the stored response instead of kNoSpace.
-void UnaryCall::respond_while_full() {
+// Responds to a command in a client session that the store's state does not admit. Runs after a linearizable
+// read. The command may be a retry of one that was applied, perhaps the one that filled the store. Such a
+// retry must get the stored response instead of the refusal.
+void UnaryCall::refuse_unless_applied() {
     const store::SessionTable& sessions = node().store().sessions();
     switch (sessions.check_duplicate(session_.session, session_.sequence)) {
         case store::SessionTable::DedupResult::kDuplicate:
@@ -175,7 +179,7 @@ void UnaryCall::respond_while_full() {
             refuse(api::problem_of(store::Status::kSessionUnknown));
             return;
         case store::SessionTable::DedupResult::kApply:
-            refuse(api::problem_of(store::Status::kNoSpace));
+            refuse(api::problem_of(refusal_));
             return;
     }
 }
