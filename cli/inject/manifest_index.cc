@@ -27,11 +27,32 @@ std::vector<std::string> label_terms(const Json& labels) {
     return terms;
 }
 
+std::string port_term(const Json& port) {
+    return "port " + (port.is_string() ? text_of(port) : std::to_string(number_of(port)));
+}
+
 // One way in which an object applies to pods or Services.
 struct IndexedSelector {
-    std::vector<std::string> required_labels;  // as terms
+    std::vector<std::string> required_terms;  // labels, or a port
     bool crosses_namespaces = false;
 };
+
+// Adds a peer of an egress rule. Without labels, such as in the usual rule for DNS, the peer concerns only
+// the pods that use one of the rule's ports. A rule without ports needs no change, because it admits the
+// sidecar too.
+void add_egress_peer(const Json& rule, const Json& peer, std::vector<IndexedSelector>& selectors) {
+    const bool crosses = peer.is_null() || peer.contains("ipBlock") || peer.contains("namespaceSelector");
+    std::vector<std::string> labels = label_terms(at(peer, "podSelector", "matchLabels"));
+    if (!labels.empty() && !peer.contains("ipBlock")) {
+        selectors.push_back({std::move(labels), crosses});
+        return;
+    }
+    for (const Json& entry : items_of(at(rule, "ports"))) {
+        const Json& port = at(entry, "port");
+        const bool is_single = port.is_string() || (port.is_number_integer() && !entry.contains("endPort"));
+        selectors.push_back({is_single ? std::vector{port_term(port)} : std::vector<std::string>(), crosses});
+    }
+}
 
 std::vector<IndexedSelector> selectors_of(const Json& object) {
     const std::string kind = text_of(at(object, "kind"));
@@ -44,15 +65,9 @@ std::vector<IndexedSelector> selectors_of(const Json& object) {
     // A policy also concerns the pods that its egress rules lead to.
     std::vector<IndexedSelector> selectors{{label_terms(at(spec, "podSelector", "matchLabels"))}};
     for (const Json& rule : items_of(at(spec, "egress"))) {
-        if (at(rule, "to").empty()) selectors.push_back({.required_labels = {}, .crosses_namespaces = true});
-        for (const Json& peer : items_of(at(rule, "to"))) {
-            if (peer.contains("ipBlock")) {
-                selectors.push_back({.required_labels = {}, .crosses_namespaces = true});
-            } else {
-                selectors.push_back({label_terms(at(peer, "podSelector", "matchLabels")),
-                                     peer.contains("namespaceSelector")});
-            }
-        }
+        if (at(rule, "to").empty()) add_egress_peer(rule, nullptr, selectors);
+        for (const Json& peer : items_of(at(rule, "to")))
+            add_egress_peer(rule, peer, selectors);
     }
     return selectors;
 }
@@ -71,7 +86,7 @@ ManifestIndex::ManifestIndex(std::vector<Manifest>& all) : all_(all) {
     std::map<std::string, std::size_t> uses;  // of each label, by selectors
     for (const Manifest& manifest : all) {
         for (const IndexedSelector& selector : selectors_of(*manifest.given)) {
-            for (const std::string& label : selector.required_labels)
+            for (const std::string& label : selector.required_terms)
                 ++uses[label];
         }
     }
@@ -91,7 +106,7 @@ ManifestIndex::ManifestIndex(std::vector<Manifest>& all) : all_(all) {
         }
         // A selector is filed under its rarest label, because many may share one such as `env: prod`.
         for (const IndexedSelector& selector : selectors_of(object)) {
-            const std::vector<std::string>& labels = selector.required_labels;
+            const std::vector<std::string>& labels = selector.required_terms;
             const auto rarest =
                 std::ranges::min_element(labels, {}, [&](const std::string& label) { return uses[label]; });
             const std::string term = rarest != labels.end() ? *rarest : kAnyLabelsTerm;
@@ -124,10 +139,12 @@ std::vector<Manifest*> ManifestIndex::referring_to(const Json& object, std::stri
     return find(object, kind, {reference_term(name)});
 }
 
-std::vector<Manifest*> ManifestIndex::selecting(const Json& object, std::string_view kind,
-                                                const Json& labels) const {
+std::vector<Manifest*> ManifestIndex::selecting(const Json& object, std::string_view kind, const Json& labels,
+                                                const Json& ports) const {
     std::vector<std::string> terms = label_terms(labels);
     terms.emplace_back(kAnyLabelsTerm);
+    for (const Json& port : items_of(ports))
+        terms.push_back(port_term(port));
     return find(object, kind, terms);
 }
 

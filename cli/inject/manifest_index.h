@@ -51,8 +51,10 @@ class ManifestIndex {
                                         std::string_view name) const;
 
     // Finds the Services, monitors or NetworkPolicies that may apply to something with these labels in the
-    // namespace of `object`.
-    std::vector<Manifest*> selecting(const Json& object, std::string_view kind, const Json& labels) const;
+    // namespace of `object`. For NetworkPolicies, `ports` lists the numbers and names of the ports that
+    // matter.
+    std::vector<Manifest*> selecting(const Json& object, std::string_view kind, const Json& labels,
+                                     const Json& ports = {}) const;
 
   private:
     // An object is filed under several terms, such as its name, or a label that its selector requires.

@@ -23,8 +23,11 @@ bool matches_pods(const Json& selector, const Workload& workload) {
            label_selector_matches(selector, workload.labels());
 }
 
-std::vector<Manifest*> policies_around(const Workload& workload) {
-    return workload.input().selecting(workload.object(), "NetworkPolicy", workload.labels());
+std::vector<Manifest*> policies_around(const Workload& workload, const InjectPlan& plan) {
+    // admitted_up_to() compares a port's name with "" if it is given no name.
+    const Json ports = Json::array({plan.port, plan.application_port(), plan.port_name,
+                                    port_name(plan.application_port(), plan.containers), ""});
+    return workload.input().selecting(workload.object(), "NetworkPolicy", workload.labels(), ports);
 }
 
 // Returns the labels that tell the pods of this workload from other pods.
@@ -210,7 +213,7 @@ void add_own_policy(Workload& workload, const Json& spec) {
 
 std::uint16_t opened_up_to(const Workload& workload, const InjectPlan& plan) {
     if (!workload.earlier_sidecar().is_null() || !plan.inbound || plan.application_port() == 0) return 0;
-    for (const Manifest* manifest : policies_around(workload)) {
+    for (const Manifest* manifest : policies_around(workload, plan)) {
         const Json& policy = *manifest->given;
         for (const bool ingress : {true, false}) {
             for (const Json& rule : items_of(at(policy, "spec", ingress ? "ingress" : "egress"))) {
@@ -239,7 +242,7 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
     Json own = only_sidecars(workload);
     // Collects the egress rules for the pods. It stays null if no policy restricts their egress.
     Json calls;
-    for (Manifest* policy : policies_around(workload)) {
+    for (Manifest* policy : policies_around(workload, plan)) {
         const Json before = policy->wanted;
         fit_callers(workload, plan, *policy);
         if (isolates(workload, *policy->given, "Ingress")) {

@@ -15,7 +15,7 @@ std::string flow_map(std::size_t keys, const std::string& prefix = "k") {
     return out + "}";
 }
 
-TEST(InjectLimits, InputPastALimitIsRefusedCheaply) {
+TEST(InjectAtScale, InputPastALimitIsRefusedCheaply) {
     std::string maps;
     for (int i = 0; i < 15; ++i)
         maps += flow_map(4000, fmt::format("k{}_", i)) + ",";
@@ -47,10 +47,11 @@ struct Indexed {
         for (const Json& object : objects)
             all.push_back({.given = &object, .wanted = object});
     }
-    std::string selecting(const std::string& space, const char* kind, const std::string& labels) {
+    std::string selecting(const std::string& space, const char* kind, const std::string& labels,
+                          const Json& ports = Json::array({80})) {
         std::string names;
         const Json object = {{"metadata", {{"namespace", space}}}};
-        for (const Manifest* found : ManifestIndex(all).selecting(object, kind, yaml(labels)))
+        for (const Manifest* found : ManifestIndex(all).selecting(object, kind, yaml(labels), ports))
             names += name_of(*found->given);
         return names;
     }
@@ -75,7 +76,8 @@ TEST(ManifestIndex, APolicyIsFoundFromThePodsThatItsEgressLeadsTo) {
     const auto policy = [](const char* name, const char* peer) {
         return fmt::format(
             "{{kind: NetworkPolicy, metadata: {{name: {}, namespace: one}}, spec: "
-            "{{podSelector: {{matchLabels: {{app: caller}}}}, egress: [{{to: [{}]}}]}}}},",
+            "{{podSelector: {{matchLabels: {{app: caller}}}}, egress: [{{ports: [{{port: 80}}], to: "
+            "[{}]}}]}}}},",
             name, peer);
     };
     Indexed input("[" + policy("a", "{podSelector: {matchLabels: {app: shop}}}") +
@@ -85,13 +87,17 @@ TEST(ManifestIndex, APolicyIsFoundFromThePodsThatItsEgressLeadsTo) {
     EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: shop}"), "abde");
     EXPECT_EQ(input.selecting("two", "NetworkPolicy", "{app: shop}"), "bde");
     EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: caller}"), "abcde");
+    EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: shop}", Json::array({81})), "ab");
 }
 
 TEST(InjectAtScale, TheCostOfAWorkloadDoesNotDependOnTheirNumber) {
     const auto cost_of_each = [](int count) {
+        const std::string policy =
+            "---\napiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: shop}\n"
+            "spec: {podSelector: {matchLabels: {app: shop}}, egress: [{ports: [{port: 53}]}]}\n";
         std::string text;
         for (int i = 0; i < count; ++i)
-            text += "---\n" + replaced(shop(), "shop", fmt::format("shop{}", i));
+            text += "---\n" + replaced(shop() + policy, "shop", fmt::format("shop{}", i));
         const auto began = cpu_time();
         EXPECT_EQ(refusal(text), "no refusal");
         return (cpu_time() - began).count() / count;
