@@ -190,16 +190,19 @@ class KeysClient {
         // The admin endpoint accepts a path and query of 8 KiB.
         constexpr std::size_t kListBytesMax = 7000;
         for (const std::string& store : stores_) {
-            // The names share a request only if that saves scans, because each request has a timeout.
+            // The names share a request only if that saves scans.
             const std::size_t list_bytes_max = scanned_stores_.contains(store) ? kListBytesMax : 0;
             for (auto name = names.begin(); name != names.end();) {
+                const auto first = name;
                 std::string list = percent_encode(*name);
                 for (++name;
                      name != names.end() && list.size() + percent_encode(*name).size() < list_bytes_max;
                      ++name)
                     list += "," + percent_encode(*name);
-                const auto page = call("GET", "/idempotency/" + store + "?keys=" + list +
-                                                  (state.empty() ? "" : "&state=" + state));
+                const auto page =
+                    call("GET",
+                         "/idempotency/" + store + "?keys=" + list + (state.empty() ? "" : "&state=" + state),
+                         "", name - first);
                 if (!page) return page.error();
                 if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
                 for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array()))
@@ -244,9 +247,12 @@ class KeysClient {
     KeysClient(config::HostPort address, Duration timeout)
         : address_(std::move(address)), timeout_(timeout) {}
 
-    Result<Response> call(const std::string& method, const std::string& path,
-                          const std::string& content = {}) const {
-        const auto response = admin_call(address_, method, path, timeout_, content);
+    Result<Response> call(const std::string& method, const std::string& path, const std::string& content = {},
+                          std::ptrdiff_t lookups = 1) const {
+        // --timeout applies to each key of a shared lookup. The bound keeps the product from overflowing.
+        const Duration timeout =
+            std::max(timeout_, std::min<Duration>(timeout_, std::chrono::hours(24)) * lookups);
+        const auto response = admin_call(address_, method, path, timeout, content);
         if (!response)
             return Error{unreachable_message(address_, response.error().message), response.error().code};
         KeyEntry body = KeyEntry::parse(response->body, nullptr, /*allow_exceptions=*/false);

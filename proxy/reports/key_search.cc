@@ -110,7 +110,7 @@ struct RunningLookup : std::enable_shared_from_this<RunningLookup> {
         KeySearch search{.query = {.phase = phase, .key = std::nullopt, .cursor = ""},
                          .filter = {.route = route},
                          .keys_max = kMatchesMax};
-        if (open.shares_key_searches() && (phase || keys.size() > 1)) {
+        if (open.shares_key_searches(keys.size(), phase)) {
             search.query.any_key = std::exchange(keys, {});
             // One key with many entries must not end the search for the others.
             search.keys_max = std::numeric_limits<std::size_t>::max();

@@ -321,9 +321,8 @@ class Store {
     // Reads the next page of the keys that match `query`. An invalid cursor is an error.
     virtual void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) = 0;
 
-    // Returns true if a search for a client's key scans the store, so that one listing should serve several
-    // keys (KeyQuery::any_key).
-    virtual bool shares_key_searches() const { return false; }
+    // Returns true if one listing for this many keys (KeyQuery::any_key) costs less than a listing for each.
+    virtual bool shares_key_searches(std::size_t /*keys*/, std::optional<KeyPhase>) const { return false; }
 
     // Applies an operator's decision about a key. The result is kResolved only after the change is durable.
     virtual void resolve(const Digest& key, const Resolution& resolution,

@@ -29,7 +29,9 @@ class StoreView : public Store {
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
         store_->list(query, std::move(done));
     }
-    bool shares_key_searches() const override { return store_->shares_key_searches(); }
+    bool shares_key_searches(std::size_t keys, std::optional<KeyPhase> phase) const override {
+        return store_->shares_key_searches(keys, phase);
+    }
     void resolve(const Digest& key, const Resolution& resolution, ResolveDone done) override {
         store_->resolve(key, resolution, std::move(done));
     }

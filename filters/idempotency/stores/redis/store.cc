@@ -122,7 +122,10 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         when_connected([this, query, done] { search_.list(query, counting_errors(done)); });
     }
 
-    bool shares_key_searches() const override { return true; }
+    // Open keys need no scan. Otherwise one key scans one master, and a shared search scans all of them.
+    bool shares_key_searches(std::size_t keys, std::optional<KeyPhase> phase) const override {
+        return phase == KeyPhase::kUnknown || phase == KeyPhase::kInFlight || keys > router_.shards().size();
+    }
 
     void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override {
