@@ -88,8 +88,11 @@ AdminReply Admin::config(const AdminRequest& request) {
         return {.content_type = "application/toml", .body = std::move(toml)};
     if (wants_html(request))
         return as_html(request, {.content_type = "application/toml", .body = std::move(toml)});
-    config::Diagnostics none("");
-    return json_reply(to_json(config::parse_document(toml, none)));
+    config::Diagnostics limits("");
+    const config::Value document = config::parse_document(toml, limits);
+    if (limits.has_errors())
+        return admin_problem(400, "the configuration has too many settings for JSON; add ?format=toml");
+    return json_reply(to_json(document));
 }
 
 AdminReply Admin::listeners(const AdminRequest&) {

@@ -58,10 +58,11 @@ class ResourceCap {
 };
 
 inline std::string repeated(std::string_view piece, std::size_t count) {
-    std::string out;
-    out.reserve(piece.size() * count);
-    for (std::size_t i = 0; i < count; ++i)
-        out += piece;
+    const std::size_t size = piece.size() * count;
+    std::string out(piece.substr(0, size));
+    out.reserve(size);
+    while (out.size() < size)
+        out.append(out, 0, size - out.size());
     return out;
 }
 

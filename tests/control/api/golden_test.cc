@@ -28,8 +28,6 @@ const std::map<std::pair<std::string, std::string>, std::string> kDifferences{
     {{"/v3/kv/range", R"({"key":"_-8="})"}, "URL-safe base64 is accepted"},
     {{"/v3/kv/range", R"({"key":"YQ"})"}, "base64 without padding is accepted"},
     {{"/v3/kv/range", R"({"key":"Zm9v","keys_only":"true"})"}, "a boolean in quotes is accepted"},
-    {{"/v3/kv/txn", R"({"compare":[{"key":"Zm9v\n","target":"VERSION","result":"GREATER\n"}]})"},
-     "a line break in the name of an enum value is passed over, as one in base64 is"},
     {{"/v3/kv/compaction", "{}"}, "etcd compacts at revision 0, once; here there is nothing below 1"},
 };
 
