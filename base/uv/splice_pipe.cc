@@ -9,16 +9,14 @@
 
 namespace outrider::uv {
 
-void SplicePipe::open() {
-    // A pipe has one slot for each page of its size, and a packet from the network takes a whole slot.
-    constexpr int kWantedBytes = 256 * 1024;
+void SplicePipe::open(int wanted_bytes) {
     constexpr int kUsefulBytesMin = 64 * 1024;
 
     int ends[2];
     if (::pipe2(ends, O_NONBLOCK | O_CLOEXEC) != 0) return;
     read_end_ = ends[0];
     write_end_ = ends[1];
-    ::fcntl(write_end_, F_SETPIPE_SZ, kWantedBytes);
+    ::fcntl(write_end_, F_SETPIPE_SZ, wanted_bytes);
     if (::fcntl(write_end_, F_GETPIPE_SZ) < kUsefulBytesMin) close();
 }
 

@@ -19,9 +19,12 @@ class SplicePipe {
     SplicePipe& operator=(const SplicePipe&) = delete;
     ~SplicePipe() { close(); }
 
+    // A pipe has one slot for each page of its size, and a packet from the network takes a whole slot.
+    static constexpr int kWantedBytes = 256 * 1024;
+
     // Takes two file descriptors. The pipe stays closed if the kernel grants less than 64 KiB, as it does for
     // a user above fs.pipe-user-pages-soft. Copying is cheaper than so many small transfers.
-    void open();
+    void open(int wanted_bytes = kWantedBytes);
     bool is_open() const { return read_end_ >= 0; }
 
     struct Transfer {

@@ -46,9 +46,10 @@ constexpr int kNearClientBuffer = 64 * 1024;
 constexpr int kSmallBuffer = 16 * 1024;
 
 // A usual first window has at least ten packets, so a smaller one comes from Acceptor::set_narrow_windows().
-// A read of kWideningRead bytes has used about half of that window.
 constexpr std::uint32_t kNarrowWindowMax = 14'000;
-constexpr std::size_t kWideningRead = 2048;
+
+// Such a window is widened once this much has been read, which is more than a TLS handshake takes.
+constexpr std::size_t kNarrowBytesMax = 4096;
 
 // Returns zeros if the kernel does not report the values.
 std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
@@ -65,6 +66,7 @@ struct TcpStream::QueuedWrite {
     uv_write_t request{};
     TcpStream* stream;
     std::string bytes;
+    Charge spare_capacity{};  // TcpStream::queued_ counts the rest
 };
 
 // A connection to "localhost" tries 127.0.0.1 first and then ::1. This struct holds the second address. It
@@ -113,8 +115,13 @@ void TcpStream::fix_receive_buffer_if_near() {
     ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
 }
 
-// A larger buffer alone would not widen the window, which the kernel has clamped to the first buffer.
-[[gnu::noinline]] void TcpStream::widen_window() {
+[[gnu::noinline]] void TcpStream::widen_window_after(std::size_t read_bytes) {
+    narrow_bytes_ = static_cast<std::uint16_t>(std::min(narrow_bytes_ + read_bytes, kNarrowBytesMax));
+
+    // If the owner has paused, a wider window would only fill the kernel's buffer.
+    if (narrow_bytes_ < kNarrowBytesMax || !reading_) return;
+
+    // A larger buffer alone would not widen the window, which the kernel has clamped to the first buffer.
     const int window_max = 2 * kNearClientBuffer;
     ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &kNearClientBuffer, sizeof kNearClientBuffer);
     ::setsockopt(fd(), IPPROTO_TCP, TCP_WINDOW_CLAMP, &window_max, sizeof window_max);
@@ -362,9 +369,7 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
             stream->on_read(data);
         }
 
-        // If the owner has paused, a wider window would only fill the kernel's buffer.
-        if (stream->receive_window_ != Window::kWide && data.size() >= kWideningRead && stream->reading_)
-            stream->widen_window();
+        if (stream->receive_window_ != Window::kWide) stream->widen_window_after(data.size());
         return;
     }
 
@@ -580,6 +585,8 @@ void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::
 void TcpStream::queue_write(std::string bytes) {
     auto* write = new QueuedWrite{.stream = this, .bytes = std::move(bytes)};
     write->request.data = write;
+    if (write->bytes.size() > kLargeRead)
+        write->spare_capacity.set(loop_.budget(), write->bytes.capacity() - write->bytes.size());
     uv_buf_t buffer{.base = write->bytes.data(), .len = write->bytes.size()};
     const int error = uv_write(&write->request, reinterpret_cast<uv_stream_t*>(&tcp_), &buffer, 1,
                                [](uv_write_t* request, int status) {

@@ -50,8 +50,8 @@ class TcpStream {
     // Keeps the kernel from growing the receive buffer, if the TCP handshake shows that the peer is near.
     // Call this at most once, right after adopt(). connect() does the same by itself.
     //
-    // A connection that began with a narrow window (Acceptor::set_narrow_windows()) keeps it until a read
-    // shows that the peer needs more.
+    // A connection that began with a narrow window (Acceptor::set_narrow_windows()) keeps it for its first 4
+    // KiB.
     void fix_receive_buffer_if_near();
 
     // connect() gives a near peer this SO_RCVBUF, which the kernel doubles. With 64 KiB, a response of
@@ -311,7 +311,7 @@ class TcpStream {
     int notify_connected();
 
     void socket_connected();
-    void widen_window();
+    void widen_window_after(std::size_t read_bytes);
     void poll_input(bool on);
     bool may_read();
     void notify_end(int error);
@@ -406,6 +406,7 @@ class TcpStream {
     // size.
     enum class Window : std::uint8_t { kWide, kNarrowThenFixed, kNarrowThenGrowing };
     Window receive_window_ = Window::kWide;
+    std::uint16_t narrow_bytes_ = 0;  // read through the narrow window
 };
 
 }  // namespace outrider::uv

@@ -280,13 +280,20 @@ def test_workers_that_parse_large_bodies_at_once_stay_within_the_memory_limit(tm
     with StoreKind("memory") as store, endpoints(SUCCEEDS) as (app,), contextlib.ExitStack() as stack:
         body = keyed_body(app.port, {**WEBHOOK, "max_request": "16MiB"})
         sidecar = stack.enter_context(sidecar_with(store, body, workers=3,
+                                                   inbound={"body_idle_timeout": "10m"},
                                                    prefix=memory_limit(tmp_path, 256)))
         clients = [stack.enter_context(sidecar.client()) for _ in requests]
-        for client, request in zip(clients, requests):
-            client.send(request[:-1])
-        with concurrent.futures.ThreadPoolExecutor(3) as pool:
-            statuses = set(pool.map(deliver, clients, requests))
-        assert 202 in statuses and statuses <= {202, 503}
+        slow = post_bytes(body=event("slow", note="x" * 30_000))
+        bystanders = [stack.enter_context(sidecar.client()) for _ in range(3)]
+        for bystander in bystanders:
+            bystander.send(slow[:-1])
+        for _ in range(2):
+            for client, request in zip(clients, requests):
+                client.send(request[:-1])
+            with concurrent.futures.ThreadPoolExecutor(3) as pool:
+                statuses = set(pool.map(deliver, clients, requests))
+            assert 202 in statuses and statuses <= {202, 503}
+        assert {deliver(bystander, slow) for bystander in bystanders} == {202}
         assert peak_memory(sidecar) < 256 * MIB
 
 

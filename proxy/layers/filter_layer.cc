@@ -124,16 +124,21 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
         const std::string_view text = request_->body.text();
 
-        // The parser frees its memory before handle() returns, but other workers may be parsing meanwhile.
+        // Other workers may be parsing too, so count the parser's memory until handle() returns. It counts
+        // like unread input, so that nobody is evicted for memory that is about to be free again.
         const std::size_t parser_bytes = settings().content() ? 0 : memory_to_read(text);
-        if (!request_->reserve_bytes(parser_bytes)) {
+        Budget& budget = layer_.worker_.budget();
+        UnreadCharge parser_charge;
+        parser_charge.set(budget, parser_bytes);
+        if (parser_bytes > BodyQueue::kSmallMax && budget.free_bytes() < 0) {
+            parser_charge.clear();
             on_body_refused(/*too_large=*/false);
             return;
         }
 
         request_->context.body = &text;
         inner_ = layer_.handle(request_, *this);
-        request_->release_bytes(parser_bytes);
+        parser_charge.clear();
         inner_->start();
     }
     void on_body_refused(bool too_large) override {

@@ -64,10 +64,12 @@ class BodyQueue final : private Timer {
         return waiting_.empty() && fits(reservation, bytes);
     }
 
-    // Like has_room(), but for only half of the limit on reservations, and without the exception for a single
-    // reservation.
+    // Like has_room(), but for only half of the limit on reservations and half of the budget, and without the
+    // exception for a single reservation.
     bool has_ample_room(const Reservation& reservation, std::size_t bytes) const {
-        return waiting_.empty() && reserved_ - reservation.bytes + bytes <= loop_.budget().worker_share() / 8;
+        const Budget& budget = loop_.budget();
+        return waiting_.empty() && reserved_ - reservation.bytes + bytes <= budget.worker_share() / 8 &&
+               !budget.above(Budget::Level::kHalfFull, bytes);
     }
 
     // Reports that `bytes` of the reader's body have arrived.

@@ -8,6 +8,7 @@ import pytest
 
 from harness import clock
 from harness.idempotency.keyed import post_bytes
+from harness.leadership.ledger_group import Group
 from harness.protocols.pki import TlsClient, TlsSidecar
 from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
 from harness.traffic.turns import in_one_turn
@@ -50,9 +51,10 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
             (len(sent or b""), len(returned))}
 
 
-def test_a_spliced_upload_is_still_recognized_as_a_duplicate():
+@pytest.mark.parametrize("size, same", [(2_000_000, 60_000), (500_000, 450_000)], ids=["sampled", "whole"])
+def test_duplicates_of_a_large_upload_are_recognized(size, same):
     with app() as upstream, proxy_for(upstream) as sidecar, sidecar.client() as client:
-        for body in BODY, BODY[:60_000] + bytes(len(BODY) - 60_000), BODY:
+        for body in BODY[:size], BODY[:same] + bytes(size - same), BODY[:size]:
             assert ask(client, method="POST", body=body).body == body
         wait_until(lambda: len(sidecar.access_lines()) == 3)
         assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, "forwarded"]
@@ -181,6 +183,19 @@ def test_a_response_is_stored_whole_for_its_idempotency_key():
         for _ in range(2):
             assert client.request(post_bytes("key", body=BODY)).body == BODY
         assert len(upstream.requests) == 1
+
+
+@pytest.mark.slow
+def test_a_leader_reads_all_of_an_upload_so_that_its_lease_is_checked_for_each_write():
+    with Group(hold="20s") as group:
+        leader = group.leader()
+        for entry in group.sidecars:
+            assert entry.get(method="POST", body=BODY).body == BODY
+            leader.ledger.large = BODY[:1]
+            before = copied_bytes(leader)
+            assert entry.get(method="POST", body=BODY).status == 200
+            assert copied_bytes(leader) - before >= len(BODY)
+            leader.ledger.large = None
 
 
 def test_a_tls_client_gets_and_sends_large_bodies():

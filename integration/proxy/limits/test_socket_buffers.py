@@ -19,6 +19,7 @@ from harness.clock import DEADLINE
 from harness.faults import links
 from harness.monitoring.exposition import scrape
 from harness.protocols import pki
+from harness.protocols.frames import FrameClient
 from harness.sidecar import Sidecar, app, cluster, is_closed, listener, request_bytes, route, wait_until
 from harness.traffic import overload
 from harness.traffic.resilience import Gate
@@ -167,12 +168,42 @@ def test_a_download_takes_the_large_buffer_of_one_idle_connection(keeps_connecti
         assert {client.request(request_bytes()).status for client in idle} == {200}
 
 
-@pytest.mark.needs("namespaces")
-def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_reads():
-    """The sidecar is frozen during the flood, as if it had no CPU time to evict anyone."""
+def require_narrow_windows():
     if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 14):
         pytest.skip("before Linux 5.14, a listening socket cannot narrow the first window")
     raise_open_files()
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.unsanitized
+def test_6000_unfinished_requests_fit_beside_a_full_store_even_if_the_sidecar_gets_no_cpu():
+    require_narrow_windows()
+    unfinished = (request_bytes(fields=[("Cookie", "a" * 31_000)])[:-1],
+                  request_bytes(method="POST", body=bytes(31_000))[:-1])
+    with app(script=lambda exchange: exchange.reply(body=bytes(200_000))) as upstream, \
+            contextlib.ExitStack() as stack:
+        sidecar = Sidecar(route(cluster="app", idempotency={"store": "keys"}) + cluster("app", upstream.port)
+                          + '[store.keys]\nkind = "memory"\n', inbound={"header_timeout": "10m"})
+        sidecar.prefix = memory_limit(sidecar.directory, 256)
+        stack.enter_context(sidecar)
+        overload.fill_store(sidecar)
+        crowd = []
+        for _ in range(60):
+            crowd += [stack.enter_context(sidecar.client()) for _ in range(100)]
+            assert crowd[-1].request(request_bytes(method="HEAD")).status == 200
+        with in_one_turn(sidecar):
+            for number, client in enumerate(crowd):
+                client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65536)
+                client.send(unfinished[number % 2])
+            assert 128 * MIB < overload.memory_of(sidecar, upstream) < 256 * MIB
+            for client in crowd:
+                client.reset()
+
+
+@pytest.mark.needs("namespaces")
+def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_reads():
+    """The sidecar is frozen during the flood, as if it had no CPU time to evict anyone."""
+    require_narrow_windows()
     body = bytes(range(256)) * 4096
     with app() as upstream, contextlib.ExitStack() as stack:
         sidecar = Sidecar(route(cluster="app", timeout="10m") + cluster("app", upstream.port),
@@ -195,6 +226,13 @@ def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_read
             port = uploader.sock.getsockname()[1]
             assert buffers_of(f"sport = {sidecar.port} and dport = {port}") == [CLIENT_BUFFER]
             assert not any(is_closed(client.sock) for client in early[:10])
+
+            front_proxy = crowd.enter_context(FrameClient(sidecar.port))
+            assert send_window(front_proxy.sock) < 14_000
+            stream = front_proxy.request("/", "POST", end=False)
+            front_proxy.upload(stream, body)
+            assert front_proxy.response(stream).status == 200
+            assert buffers_of(f"dport = {front_proxy.sock.getsockname()[1]}")[0] >= CLIENT_BUFFER
 
         def first_window():
             with sidecar.client() as client:

@@ -80,6 +80,13 @@ TEST_F(SharedPipe, ABrokenSinkLeavesNothingForTheNextConnection) {
     EXPECT_EQ(next_transfer(), "public");
 }
 
+TEST(SmallPipe, IsNotUsed) {
+    if (::sysconf(_SC_PAGESIZE) >= 64 * 1024) return;  // no pipe is smaller than a page
+    SplicePipe pipe;
+    pipe.open(/*wanted_bytes=*/8192);
+    EXPECT_FALSE(pipe.is_open());
+}
+
 // Passes its input to `sink`, and offers the first `offered` bytes for splicing.
 struct Stream final : TcpStream {
     using TcpStream::TcpStream;
@@ -242,6 +249,17 @@ TEST_F(Splice, AnOwnedWriteFollowsEarlierOutputAndPrecedesLaterOutput) {
     ASSERT_TRUE(run.until([&] { return receiver.over(); }));
     EXPECT_TRUE(receiver.received() == "head" + body + "end");
     EXPECT_EQ(out.bytes_written(), body.size() + 7);
+}
+
+TEST_F(Splice, AnOwnedWriteCountsItsCapacity) {
+    std::string body = numbered(1'000'000);
+    body.reserve(8'000'000);
+    run.in_event([&] {
+        out.write_owned(std::move(body));
+        EXPECT_GE(run.loop().budget().bytes(), 8'000'000);
+    });
+    ASSERT_TRUE(run.until([&] { return receiver.received().size() == 1'000'000 && !out.blocked(); }));
+    EXPECT_LT(run.loop().budget().bytes(), 7'000'000);
 }
 
 TEST_F(Splice, AnOwnedWriteDoesNotLeaveAfterItsDeadline) {
