@@ -54,7 +54,7 @@ TEST(JoinableLines, BodyThatAnyReaderFindsUnfinishedIsSentAlone) {
 TEST(JoinableLines, TheLengthOfEarlierLinesDoesNotMatter) {
     const Row rows[] = {
         {R"({"a":"b\"c\\","d":"it's ("})", 2},
-        {R"((1,'a"b'),(2,"c'd") /* ' ( */ (3,'\''))", 2},
+        {R"((1,'a"b"'),(2,"c'd") /* ' ( */ (3,'\'a'))", 2},
         {"(1),(2) a;b \t\r\n \n;c", 3},
         {"(1) \n ; a", 0},
         {"a\\\\\\", 0},
