@@ -9,6 +9,10 @@ NUMBERS = b"[" + b"1," * 500_000 + b"1]"
 TEXT = b'"' + b"x" * 1_000_001 + b'"'
 
 
+def post(sidecar, body):
+    return sidecar.get(method="POST", fields=[("Content-Type", "application/json")], body=body)
+
+
 def respond(exchange):
     exchange.read_body()
     exchange.reply(body=b"[%s]" % (NUMBERS if exchange.request.body == b'["numbers"]' else TEXT))
@@ -19,12 +23,12 @@ def test_a_body_is_parsed_only_if_the_budget_has_room_for_its_values(tmp_path):
     with app(script=respond) as upstream:
         text = route(cluster="app", batch={"format": "json-array"}) + cluster("app", upstream.port)
         with Sidecar(text, prefix=memory_limit(tmp_path, 16)) as sidecar:
-            assert sidecar.get(method="POST", body=NUMBERS).status == 503
+            assert post(sidecar, NUMBERS).status == 503
             assert not upstream.requests
 
-            response = sidecar.get(method="POST", body=b'"numbers"')
+            response = post(sidecar, b'"numbers"')
             assert response.status == 502 and b"not enough memory" in response.body
             assert len(upstream.requests) == 1
 
             for _ in range(5):
-                assert sidecar.get(method="POST", body=TEXT).body == TEXT
+                assert post(sidecar, TEXT).body == TEXT
