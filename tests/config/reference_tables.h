@@ -85,7 +85,10 @@ class ReferenceWriter final : public FieldPrinter {
         ReferenceWriter inner(out_, path);
         all.add(inner, "");
         out_[path] += inner.details_;
-        if (notes.restart) out_[path] += "\nChanging these settings requires a restart.\n";
+        if (notes.restart)
+            out_[path] +=
+                "\nChanging most of these settings [requires a "
+                "restart](../restarts.md#reloading-the-configuration).\n";
     }
 
     std::map<std::string, std::string>& out_;
