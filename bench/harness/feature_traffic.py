@@ -61,6 +61,10 @@ def http1_rows() -> Iterator[Row]:
             if label == "10 MB":
                 yield Row(f"HTTP/1.1 {way}, {label}, default peers", under(outrider(), load),
                           {peer: under(start, load) for peer, start in default_peers(PLAIN).items()})
+            if way == "upload" and size >= 10**6:
+                yield Row(f"HTTP/1.1 upload, {label}, observe_duplicates = false",
+                          under(outrider(route="observe_duplicates = false"), load),
+                          {peer: under(start, load) for peer, start in tuned_peers(PLAIN, True).items()})
     yield against_peers("HTTP/1.1 chunked upload, 1 MB", PLAIN,
                         http1("/0", "--chunked", body="x" * 10**6), large=True)
     yield against_peers("HTTP/1.1, 90 headers", PLAIN, http1("/1024", "--extra-fields", 90))

@@ -63,8 +63,7 @@ class Exchange final : public http::RequestHandler,
     void on_request_end(std::span<const http::Field> trailers) override;
     std::size_t request_capacity() override { return request_->body.read_limit(); }
     uv::TcpStream* request_splice_sink() override {
-        return request_->observed && request_->body_hash.needs_more() ? nullptr
-                                                                      : request_->body.splice_sink();
+        return request_->observed ? nullptr : request_->body.splice_sink();
     }
     void on_request_spliced() override { record_upload_progress(); }
     void on_bad_request(int status, const char* reason) override;

@@ -117,13 +117,7 @@ void Request::begin_observation() {
     const bool duplicate_matters = method == http::Method::kPost || method == http::Method::kPatch ||
                                    (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
     observed = duplicate_matters && !head().upgrade;
-    if (!observed) return;
-    body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
-
-    // On a route that stops duplicates, a request that only resembles another would look like one that it
-    // missed.
-    if (head().framing == http::Framing::kLength && !route->settings->idempotency)
-        body_hash.sample_if_large(head().content_length);
+    if (observed) body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
 }
 
 bool Request::end_observation() {

@@ -19,7 +19,6 @@ void BodyHash::start(std::uint64_t seed, std::string_view content_type) {
     XXH3_64bits_reset_withSeed(state_.get(), seed);
     delimiter_.clear();
     ends_.clear();
-    wanted_ = SIZE_MAX;
     const auto multipart = idempotency::multipart_type(content_type);
     hash(multipart ? std::string_view(multipart->rest) : content_type);
     if (multipart) delimiter_.append(kBeforeBoundary).append(multipart->boundary);
@@ -27,16 +26,8 @@ void BodyHash::start(std::uint64_t seed, std::string_view content_type) {
     pending_ = "\r\n";
 }
 
-void BodyHash::sample_if_large(std::uint64_t length) {
-    if (length < kSampledLengthMin) return;
-    hash(std::to_string(length) + ' ');
-    wanted_ = kSampleBytes;
-}
-
 void BodyHash::add(std::span<const std::string_view> slices) {
-    for (std::string_view slice : slices) {
-        slice = slice.substr(0, wanted_);
-        wanted_ -= slice.size();
+    for (const std::string_view slice : slices) {
         keep_ends(slice);
         if (delimiter_.empty()) {
             hash(slice);

@@ -24,15 +24,6 @@ class BodyHash {
     // Begins a new body. `content_type` is the value of the request's Content-Type header.
     void start(std::uint64_t seed, std::string_view content_type);
 
-    // Call this right after start(). If the body is very large, its digest then covers only `length` and the
-    // first kSampleBytes, so that the rest can be spliced. ends() describes that sample too.
-    void sample_if_large(std::uint64_t length);
-    static constexpr std::uint64_t kSampledLengthMin = 512 * 1024;
-    static constexpr std::size_t kSampleBytes = 64 * 1024;
-
-    // Returns false once further bytes would not change the results.
-    bool needs_more() const { return wanted_ != 0; }
-
     // Hashes the next bytes of the body. The slices are not needed after the call.
     void add(std::span<const std::string_view> slices);
 
@@ -53,7 +44,6 @@ class BodyHash {
     // These bytes are not hashed yet, because a delimiter may begin in them.
     std::string pending_;
     std::string ends_;
-    std::size_t wanted_ = SIZE_MAX;
 };
 
 }  // namespace outrider::proxy

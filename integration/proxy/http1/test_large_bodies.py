@@ -19,9 +19,9 @@ HEAD = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(BODY)
 PIECE = 40_000  # fits into an empty socket, and is large enough to be spliced
 
 
-def proxy_for(upstream, more="", inbound=None, **settings):
-    return Sidecar(route(cluster="app", timeout="10m", **settings) + more
-                   + cluster("app", upstream.port, read_timeout="10s"), inbound=inbound)
+def proxy_for(upstream, more="", inbound=None, observe_duplicates=False, **settings):
+    return Sidecar(route(cluster="app", timeout="10m", observe_duplicates=observe_duplicates, **settings)
+                   + more + cluster("app", upstream.port, read_timeout="10s"), inbound=inbound)
 
 
 def copied_bytes(sidecar):
@@ -39,7 +39,8 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
         exchange.read_body()
         exchange.reply(body=returned)
 
-    with app(script=script) as upstream, proxy_for(upstream) as sidecar, sidecar.client() as client:
+    with app(script=script) as upstream, \
+            proxy_for(upstream, observe_duplicates=method != "POST") as sidecar, sidecar.client() as client:
         before = copied_bytes(sidecar)
         for _ in range(2):
             assert ask(client, method=method, body=sent).body == returned
@@ -51,10 +52,10 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
             (len(sent or b""), len(returned))}
 
 
-@pytest.mark.parametrize("size, same", [(2_000_000, 60_000), (500_000, 450_000)], ids=["sampled", "whole"])
-def test_duplicates_of_a_large_upload_are_recognized(size, same):
-    with app() as upstream, proxy_for(upstream) as sidecar, sidecar.client() as client:
-        for body in BODY[:size], BODY[:same] + bytes(size - same), BODY[:size]:
+def test_uploads_that_differ_in_their_last_byte_are_no_duplicates():
+    with app() as upstream, proxy_for(upstream, observe_duplicates=True) as sidecar, \
+            sidecar.client() as client:
+        for body in BODY[:-1] + b"a", BODY[:-1] + b"b", BODY[:-1] + b"a":
             assert ask(client, method="POST", body=body).body == body
         wait_until(lambda: len(sidecar.access_lines()) == 3)
         assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, "forwarded"]
@@ -190,10 +191,10 @@ def test_a_leader_reads_all_of_an_upload_so_that_its_lease_is_checked_for_each_w
     with Group(hold="20s") as group:
         leader = group.leader()
         for entry in group.sidecars:
-            assert entry.get(method="POST", body=BODY).body == BODY
+            assert entry.get(method="PUT", body=BODY).body == BODY
             leader.ledger.large = BODY[:1]
             before = copied_bytes(leader)
-            assert entry.get(method="POST", body=BODY).status == 200
+            assert entry.get(method="PUT", body=BODY).status == 200
             assert copied_bytes(leader) - before >= len(BODY)
             leader.ledger.large = None
 

@@ -67,28 +67,6 @@ TEST(Duplicates, BodyHashIsIndependentOfChunking) {
     EXPECT_NE(value(1, {all}), value(2, {all}));
 }
 
-TEST(Duplicates, AVeryLargeBodyIsComparedByItsLengthAndItsStart) {
-    BodyHash hash;
-    const auto digest = [&hash](std::size_t size, std::size_t changed_at) {
-        std::string body(size, 'a');
-        body[changed_at] = 'b';
-        const std::string_view slices[] = {std::string_view(body).substr(0, 1000),
-                                           std::string_view(body).substr(1000)};
-        hash.start(1, "text/plain");
-        hash.sample_if_large(size);
-        hash.add(slices);
-        return hash.finish();
-    };
-    constexpr std::size_t kLarge = BodyHash::kSampledLengthMin;
-    constexpr std::size_t kBeyond = BodyHash::kSampleBytes;
-    EXPECT_EQ(digest(kLarge, kBeyond), digest(kLarge, kLarge - 1));
-    EXPECT_NE(digest(kLarge, kBeyond), digest(kLarge, kBeyond - 1));
-    EXPECT_NE(digest(kLarge, kBeyond), digest(kLarge + 1, kBeyond));
-    EXPECT_FALSE(hash.needs_more());
-    EXPECT_NE(digest(kLarge - 1, kBeyond), digest(kLarge - 1, kLarge - 2));
-    EXPECT_TRUE(hash.needs_more());
-}
-
 TEST(Duplicates, BodyHashCoversTheContentType) {
     const auto value = [](std::string_view content_type) {
         BodyHash hash;
