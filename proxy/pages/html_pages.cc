@@ -9,6 +9,7 @@
 #include "base/bytes.h"
 #include "base/contains.h"
 #include "base/page/page.h"
+#include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 
 namespace outrider::proxy {
