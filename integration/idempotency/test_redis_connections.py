@@ -97,17 +97,20 @@ def test_a_master_without_replicas_is_left_only_for_one_that_accepts_writes(upst
         paid(sidecar, "after")
 
 
-def test_a_write_that_redis_refuses_to_record_ends_its_users_replays():
+@pytest.mark.parametrize("elsewhere", [False, True])
+def test_a_write_that_redis_refuses_to_record_ends_its_users_replays(elsewhere):
     content = {"mode": "content", "cookies": ["session"], "ttl": "100s"}
     user = {"fields": [("Cookie", "session=ada")]}
     with Server() as redis, app() as service:
         store = toml_table("[store.keys]", {"kind": "redis", "url": f"redis://{redis.address}"})
         body = keyed_body(service.port, content, match={"path": "/pay"}) + route("rest", cluster="app")
-        with Sidecar(body + store) as sidecar:
+        with Sidecar(body + store) as sidecar, Sidecar(body + store) as other:
             wait_until(lambda: post(sidecar, **user).all("idempotent-replayed"), what="a replay")
             redis.ask("CONFIG", "SET", "min-replicas-to-write", 1)
             clock.advance(1)
-            assert post(sidecar, target="/cancel", **user).status == 200
+            assert post(other if elsewhere else sidecar, target="/cancel", **user).status == 200
+            if elsewhere:  # this sidecar learns of the refusals from another user's write
+                assert post(sidecar, target="/cancel", fields=[("Cookie", "session=bob")]).status == 200
             assert not post(sidecar, **user).all("idempotent-replayed"), "a canceled payment was replayed"
 
 
