@@ -79,11 +79,12 @@ def test_a_backup_is_complete_or_absent_whichever_message_is_lost(link, tmp_path
                          ids=["chunked", "until-close"])
 def test_a_truncated_backup_is_downloaded_from_the_next_endpoint(node, tmp_path, framing):
     """A proxy may end a response by closing the connection. HTTP then does not reveal the truncation."""
+    node.put("large", "x" * 300_000)
     with node.stream("/maintenance/snapshot") as stream:
         stream.end_input()
-        line = json.dumps({"result": stream.next()}).encode() + b"\n"
-        while stream.next():
-            pass
+        first, *others = iter(stream.next, None)
+    assert others, "the backup must not fit in one line"
+    line = json.dumps({"result": first}).encode() + b"\n"
 
     def send_first_line(exchange):
         exchange.read_body()
