@@ -88,7 +88,7 @@ void describe(FieldVisitor& v, IdempotencySettings& s) {
              "Headers that may change between a request and its retry, such as a client's attempt counter. "
              "Outrider leaves them out when it [compares a retry's "
              "headers](../idempotency-rules.md#other-headers), and in [content-based "
-             "deduplication](../idempotency-rules.md). Your service still receives them. "
+             "deduplication](../duplicates.md). Your service still receives them. "
              "**Never list a header that distinguishes your callers,** because they could get each other's "
              "responses. Credentials, the headers in `scope`, `Host`, `X-Forwarded-Host` and `Content-Type` "
              "cannot be ignored. Not for `mode = \"webhook\"`."});
