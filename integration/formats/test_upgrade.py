@@ -18,7 +18,7 @@ import uuid
 import pytest
 import yaml
 
-from harness import not_applicable
+from harness import not_applicable, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster, b64
@@ -29,9 +29,12 @@ from harness.control.service import Service, SigningKey, says
 from harness.control.tls_node import TlsNode
 from harness.idempotency.keyed import (SHARED, StoreKind, assert_replay, keyed_body, listed, post, post_as,
                                        problem_of, store_page)
+from harness.idempotency.redis_servers import Cluster, with_sentinels
 from harness.kubernetes import ApiServer, rule
 from harness.leadership.backends import ETCD_NODE, MEMBERS, OUTRIDER_NODE
 from harness.leadership.ledger_group import DEFAULT_CHECK, Group, Writers, ctl, settle
+from harness.leadership.notes import notes
+from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.traffic.resilience import closes
 from harness.wire import Truncated
@@ -103,8 +106,26 @@ def assert_all_replayed(sidecar, shop, paid, others):
     assert collections.Counter(shop.executed) == {body: 1 for body in [*map(str.encode, paid), *others]}
 
 
-@pytest.mark.parametrize("kind, on_unknown",
-                         [*((kind, "reject") for kind in SHARED), ("postgres", "exactly-once")])
+@contextlib.contextmanager
+def shared_store(kind):
+    def redis_at(url):
+        table = toml_table("[store.keys]", {"url": url, "operation_timeout": "2s"})
+        return types.SimpleNamespace(postgres=None, table=lambda: table)
+
+    if kind == "redis-cluster":
+        with Cluster(3) as nodes:
+            yield redis_at(f"redis://{nodes.owner.address}")
+    elif kind == "redis-sentinel":
+        with with_sentinels() as (url, *_):
+            yield redis_at(url)
+    else:
+        with StoreKind(kind) as store:
+            yield store
+
+
+@pytest.mark.parametrize("kind, on_unknown", [
+    *((kind, "reject") for kind in (*SHARED, "redis-cluster", "redis-sentinel")),
+    ("postgres", "exactly-once")])
 def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
     def start(program):
         sidecar = Sidecar(keyed_body(service.port, {"on_unknown": on_unknown}) + store.table(),
@@ -123,7 +144,7 @@ def test_upgrade_neither_fails_nor_duplicates_payments(kind, on_unknown):
             old.stop()
             payers.await_payments()
 
-    with StoreKind(kind) as store, app(script=(shop := Shop(store))) as service, \
+    with shared_store(kind) as store, app(script=(shop := Shop(store))) as service, \
             contextlib.ExitStack() as stack:
         if store.postgres:
             store.postgres.sql("DROP SCHEMA outrider CASCADE")
@@ -394,6 +415,39 @@ def test_no_write_fails_or_runs_twice_while_a_group_is_upgraded_and_rolled_back(
         last_token = group.written[-1][0]
         # The next writers use the same bodies.
         group.written.clear()
+
+
+@pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)
+def test_a_singleton_runs_once_and_keeps_its_data_through_an_upgrade_and_a_rollback(backend):
+    def write(member):
+        written.append(b"%d" % len(written))
+        response = member.get("/", method="POST", body=written[-1])
+        assert (response.status, response.body.split()) == (200, written)
+
+    def write_until(future, member):
+        while not future.done():
+            write(member)
+        future.result()
+
+    def replace(member, program):
+        member.wrapper.terminate()
+        member.terminate()
+        member.program = member.wrapper.outrider = program
+        member.start()
+        member.wrapper.start()
+        wait_until(lambda: member.admin("/ready").status == 200, what="a ready member")
+
+    written = []
+    with backend.running() as control_plane, concurrent.futures.ThreadPoolExecutor() as operator:
+        group = ColdGroup(notes, control_plane=control_plane, lease="5s")
+        for member in group.members:
+            member.program = member.wrapper.outrider = PREVIOUS
+        with group:
+            for program in [PROGRAM] * 3 + [PREVIOUS] * 3:
+                due = next(one for one in (group.leader(), *group.members) if one.program != program)
+                other = next(one for one in group.members if one is not due)
+                write_until(operator.submit(replace, due, program), other)
+                write(due)
 
 
 def test_callers_and_callees_of_both_releases_work_together():

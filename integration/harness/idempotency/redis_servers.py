@@ -296,21 +296,28 @@ def is_master(server):
     return server.info("replication")["role"] == "master"
 
 
-def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", kill=False):
-    """Runs SENTINEL FAILOVER among healthy servers while clients send payments, and returns the statistics.
-    With `kill`, one replica is cut off, and then the master is killed and stays down."""
+@contextlib.contextmanager
+def with_sentinels(program="redis-server", down_after_seconds=30):
+    """Yields a store's URL, a master followed by its replicas, and their three Sentinels."""
     with contextlib.ExitStack() as stack:
         master = stack.enter_context(Server(program=program))
         servers = [master] + [stack.enter_context(Server(f"replicaof 127.0.0.1 {master.port}",
                                                          program=program)) for _ in range(REPLICAS)]
         master.wait_for_replicas(REPLICAS)
-        sentinels = [stack.enter_context(Server(f"sentinel monitor m 127.0.0.1 {master.port} 2",
-                                                "sentinel failover-timeout m 20000",
-                                                f"sentinel down-after-milliseconds m {3 if kill else 30}000",
-                                                program=program, sentinel=True)) for _ in range(3)]
+        lines = (f"sentinel monitor m 127.0.0.1 {master.port} 2", "sentinel failover-timeout m 20000",
+                 f"sentinel down-after-milliseconds m {down_after_seconds}000")
+        sentinels = [stack.enter_context(Server(*lines, program=program, sentinel=True)) for _ in range(3)]
         wait_until(lambda: all(f"slaves={REPLICAS},sentinels=3" in one.ask("INFO", "sentinel")
                                for one in sentinels), 60, "the Sentinels", 0.1)
-        url = "redis-sentinel://" + ",".join(one.address for one in sentinels) + "/m"
+        yield "redis-sentinel://" + ",".join(one.address for one in sentinels) + "/m", servers, sentinels
+
+
+def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", kill=False):
+    """Runs SENTINEL FAILOVER among healthy servers while clients send payments, and returns the statistics.
+    With `kill`, one replica is cut off, and then the master is killed and stays down."""
+    with contextlib.ExitStack() as stack:
+        url, servers, sentinels = stack.enter_context(with_sentinels(program, 3 if kill else 30))
+        master = servers[0]
         payers = stack.enter_context(Payers({"url": url, "wait_replicas": wait_replicas,
                                              "operation_timeout": "1s"}))
         for _ in range(rounds):
