@@ -54,12 +54,6 @@ SEARCHES = {
     "502 bad gateway": "troubleshooting",
     "idempotency key reused": "troubleshooting",
 }
-# The theme can drop a query while its index loads, and it ignores a repeated query. So clear the field first.
-SEARCH = """
-const input = document.querySelector('[data-md-component=search-query]');
-input.focus();
-for (input.value of ['', arguments[0]]) input.dispatchEvent(new KeyboardEvent('keyup'));
-"""
 RESULTS = "return [...document.querySelectorAll('.md-search-result__item > a:first-child')].map(a => a.href)"
 
 
@@ -92,12 +86,10 @@ def browser():
 
 def search(browser, url, words):
     """Returns the pages that the site's search lists, best first."""
-    def results():
-        return browser.run(RESULTS) or browser.run(SEARCH, words)
-
-    browser.open(url)
-    wait_until(results, what=f"a result for {words}", interval=2)
-    return [re.sub(r"\.html.*", "", link.removeprefix(url)) for link in browser.run(RESULTS)]
+    # The theme runs the query in `q` once its index has loaded. It can drop a query that is typed earlier.
+    browser.open(f"{url}?q={urllib.parse.quote(words)}")
+    links = wait_until(lambda: browser.run(RESULTS), what=f"a result for {words}", interval=0.1)
+    return [re.sub(r"\.html.*", "", link.removeprefix(url)) for link in links]
 
 
 @pytest.mark.parametrize("words", SEARCHES)
