@@ -124,8 +124,11 @@ class World(contextlib.ExitStack):
         if not (reply := self.execute(stream.path, stream.body, stream.fields["authorization"])):
             return stream.reset(INTERNAL_ERROR)
         status, body, cookie = reply
-        stream.head(status, [("set-cookie", cookie)])
-        stream.data(body, end=True)
+        # End a 204 with its headers. If a timeout came before a separate END_STREAM, an HTTP/2 client would
+        # get a reset without headers, which send() cannot tell from a lost request.
+        stream.head(status, [("set-cookie", cookie)], end=not body)
+        if body:
+            stream.data(body, end=True)
 
     def send(self, rng, write, is_keyed):
         is_json = write.format == "json-field"
