@@ -18,6 +18,15 @@ def node():
     control_plane.stop()
 
 
+@pytest.fixture(scope="module")
+def large_node():
+    """Yields a node whose backup takes several lines."""
+    control_plane = ControlPlane(1).start()
+    control_plane.nodes[0].put("large", "x" * 300_000)
+    yield control_plane.nodes[0]
+    control_plane.stop()
+
+
 @pytest.fixture
 def link(node):
     with LosingLink(node.port) as one:
@@ -77,10 +86,9 @@ def test_a_backup_is_complete_or_absent_whichever_message_is_lost(link, tmp_path
 
 @pytest.mark.parametrize("framing", [b"Transfer-Encoding: chunked", b"Connection: close"],
                          ids=["chunked", "until-close"])
-def test_a_truncated_backup_is_downloaded_from_the_next_endpoint(node, tmp_path, framing):
+def test_a_truncated_backup_is_downloaded_from_the_next_endpoint(large_node, tmp_path, framing):
     """A proxy may end a response by closing the connection. HTTP then does not reveal the truncation."""
-    node.put("large", "x" * 300_000)
-    with node.stream("/maintenance/snapshot") as stream:
+    with large_node.stream("/maintenance/snapshot") as stream:
         stream.end_input()
         first, *others = iter(stream.next, None)
     assert others, "the backup must not fit in one line"
@@ -95,8 +103,8 @@ def test_a_truncated_backup_is_downloaded_from_the_next_endpoint(node, tmp_path,
 
     backup = tmp_path / "backup"
     with ScriptedUpstream(send_first_line) as broken:
-        done = run("ctl", "--endpoints", f"127.0.0.1:{broken.port},127.0.0.1:{node.port}", "snapshot", "save",
-                   backup)
+        done = run("ctl", "--endpoints", f"127.0.0.1:{broken.port},127.0.0.1:{large_node.port}",
+                   "snapshot", "save", backup)
         assert b"/v3/maintenance/snapshot" in [head.target for head in broken.heads]
     assert done.returncode == 0, f"the next endpoint was not used: {done.stderr}"
     assert run("ctl", "snapshot", "status", backup).returncode == 0

@@ -109,6 +109,7 @@ def assert_all_replayed(sidecar, shop, paid, others):
 @contextlib.contextmanager
 def shared_store(kind):
     def redis_at(url):
+        # The long timeout keeps a busy machine from looking like a failing store.
         table = toml_table("[store.keys]", {"url": url, "operation_timeout": "2s"})
         return types.SimpleNamespace(postgres=None, table=lambda: table)
 
@@ -424,10 +425,9 @@ def test_a_singleton_runs_once_and_keeps_its_data_through_an_upgrade_and_a_rollb
         response = member.get("/", method="POST", body=written[-1])
         assert (response.status, response.body.split()) == (200, written)
 
-    def write_until(future, member):
-        while not future.done():
+    def write_until(ended, member):
+        while not ended.is_set():
             write(member)
-        future.result()
 
     def replace(member, program):
         member.wrapper.terminate()
@@ -438,15 +438,20 @@ def test_a_singleton_runs_once_and_keeps_its_data_through_an_upgrade_and_a_rollb
         wait_until(lambda: member.admin("/ready").status == 200, what="a ready member")
 
     written = []
-    with backend.running() as control_plane, concurrent.futures.ThreadPoolExecutor() as operator:
+    with backend.running() as control_plane:
         group = ColdGroup(notes, control_plane=control_plane, lease="5s")
         for member in group.members:
             member.program = member.wrapper.outrider = PREVIOUS
-        with group:
+        with group, concurrent.futures.ThreadPoolExecutor() as pool:
             for program in [PROGRAM] * 3 + [PREVIOUS] * 3:
                 due = next(one for one in (group.leader(), *group.members) if one.program != program)
                 other = next(one for one in group.members if one is not due)
-                write_until(operator.submit(replace, due, program), other)
+                writer = pool.submit(write_until, ended := threading.Event(), other)
+                try:
+                    replace(due, program)
+                finally:
+                    ended.set()
+                writer.result()
                 write(due)
 
 

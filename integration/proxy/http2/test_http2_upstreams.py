@@ -240,6 +240,14 @@ def test_a_truncated_response_reaches_the_client_as_truncated(serve, end):
         assert len(upstream.streams) == 1
 
 
+def test_a_204_that_never_ends_reaches_an_http2_client_as_a_reset(serve):
+    with Http2Upstream(lambda s: (s.head(204), BREAKS["close"](s))) as upstream, \
+         serve(upstream).client(http2=True) as client:
+        with pytest.raises(Truncated):
+            client.request(request_bytes(method="POST", body=b"x"))
+        assert len(upstream.streams) == 1
+
+
 def test_a_reset_behind_an_early_response_is_no_failure(serve, subject):
     with Http2Upstream(lambda s: (s.reply(b"too large", 413), s.reset(NO_ERROR)), early=True) as upstream, \
          serve(upstream).client() as client:
