@@ -37,6 +37,13 @@ def buffers_of(sockets):
         ["ss", "-tmnH", "state", "established", sockets]))]
 
 
+def peer_buffer(sock):
+    """Returns the buffer size at the other end. Both ports are needed, because connections to different
+    servers can share an ephemeral port."""
+    (size,) = buffers_of(f"sport = {sock.getpeername()[1]} and dport = {sock.getsockname()[1]}")
+    return size
+
+
 def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127.0.0.1")):
     """Returns the sizes of the sidecar's receive buffers for a client and for an upstream.
 
@@ -151,7 +158,7 @@ def test_a_download_takes_the_large_buffer_of_one_idle_connection(keeps_connecti
 
     def script(exchange):
         if exchange.request.target == b"/file":
-            sizes.extend(buffers_of(f"sport = {exchange.connection.sock.getpeername()[1]}"))
+            sizes.append(peer_buffer(exchange.connection.sock))
         exchange.reply(body=bytes(MIB if exchange.request.target == b"/file" else 2))
 
     sizes = []
@@ -223,8 +230,7 @@ def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_read
                 assert overload.memory_of(sidecar, upstream) - before < len(late) * 16_000
             assert {client.response().status for client in late} == {200}
             assert uploader.request(request_bytes(method="POST", body=body)).body == body
-            port = uploader.sock.getsockname()[1]
-            assert buffers_of(f"sport = {sidecar.port} and dport = {port}") == [CLIENT_BUFFER]
+            assert peer_buffer(uploader.sock) == CLIENT_BUFFER
             assert not any(is_closed(client.sock) for client in early[:10])
 
             front_proxy = crowd.enter_context(FrameClient(sidecar.port))
@@ -232,7 +238,7 @@ def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_read
             stream = front_proxy.request("/", "POST", end=False)
             front_proxy.upload(stream, body)
             assert front_proxy.response(stream).status == 200
-            assert buffers_of(f"dport = {front_proxy.sock.getsockname()[1]}")[0] >= CLIENT_BUFFER
+            assert peer_buffer(front_proxy.sock) >= CLIENT_BUFFER
 
         def first_window():
             with sidecar.client() as client:
