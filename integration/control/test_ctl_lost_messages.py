@@ -92,7 +92,8 @@ def test_a_truncated_backup_is_downloaded_from_the_next_endpoint(large_node, tmp
         stream.end_input()
         first, *others = iter(stream.next, None)
     assert others, "the backup must not fit in one line"
-    line = json.dumps({"result": first}).encode() + b"\n"
+    # With spaces, the line would be refused as malformed before the truncation is noticed.
+    line = json.dumps({"result": first}, separators=(",", ":")).encode() + b"\n"
 
     def send_first_line(exchange):
         exchange.read_body()
