@@ -390,7 +390,7 @@ class Comparison {
 TEST(RedisModel, TransactionsMatchThePolicy) {
     const RedisServer server;
     Seen seen{};
-    for (std::uint64_t seed = 1; seed <= 20; ++seed) {
+    for (std::uint64_t seed = 1; seed <= 30; ++seed) {
         server.ask({"FLUSHALL"});
         Comparison comparison(server, seed);
         for (int step = 0; step < 1000; ++step) {
