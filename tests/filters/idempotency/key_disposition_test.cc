@@ -77,9 +77,8 @@ TEST(KeyDisposition, KeyIsCompletedOnlyByAServiceResponse) {
         if (!one.is(State::kDone)) continue;
         const OwnerResponse& response = one.response;
         const bool whole = one.event == kEnd && response.grpc_status != 499 && response.grpc_status != 504;
-        const bool stream_head = one.event == kUnwanted && response.is_stream && response.status / 100 == 2;
         const bool content_head = one.policy == kContent && response.status >= 200 && response.status < 400;
-        ASSERT_TRUE(whole || stream_head || content_head) << one.text();
+        ASSERT_TRUE(whole || content_head) << one.text();
         if (one.disposition->replay != KeyDisposition::Replay::kResponse) continue;
         ASSERT_TRUE(whole && !response.too_large && one.policy != kWebhook) << one.text();
     }
