@@ -74,6 +74,8 @@ def test_calls_that_are_given_up_do_not_end_another_call(how):
                      for _ in range(200)]
             for one in calls:
                 one.cancel() if how == "cancel" else one.code()
+            # A slow sidecar must not fall so far behind that it sees 1,000 more resets after its GOAWAY.
+            assert result(begin(through)).code == 0
             return scrape(sidecar).sum("outrider_http2_violations_total", kind="resets")
 
         wait_until(give_up, 40, "the graceful GOAWAY")
