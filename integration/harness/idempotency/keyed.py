@@ -322,7 +322,7 @@ def own_fields(response):
 
 
 def assert_replay(response, first):
-    assert response.one("idempotent-replayed") == b"true", response
+    assert response.one("idempotent-replayed") == b"true", f"not a replay: {response}"
     assert first.one("idempotent-replayed") is None, first
     assert (response.status, response.body) == (first.status, first.body)
     assert own_fields(response) == own_fields(first)

@@ -49,7 +49,7 @@ def assert_refuses(sidecar, words, key=None):
     forwarded."""
     sent = len(sidecar.app.heads)
     response = post(sidecar, key or fresh_key())
-    assert response.status == 503, response
+    assert response.status == 503, f"not refused: {response}"
     assert len(sidecar.app.heads) == sent
     wait_until(lambda: words in store_problem(sidecar), DEADLINE, f"the problem {words!r}", 0.05)
     wait_until(lambda: words in sidecar.log(None), DEADLINE, f"{words!r} in the log")

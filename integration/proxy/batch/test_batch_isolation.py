@@ -169,7 +169,8 @@ def test_the_service_sees_no_item_under_another_clients_address(serve, removed, 
             wait_until(lambda: len(app.requests) + waiting(sidecar) == number + 1)
         gate.open()
         assert [json.loads(client.response().body) for client in clients] == [0, 1, 2, 3, 4]
-        assert sorted((one.body, one.one("x-forwarded-for")) for one in app.requests) == expected
+        calls = sorted((one.body, one.one("x-forwarded-for")) for one in app.requests)
+        assert calls == expected, f"the service got {calls}"
 
 
 def test_the_report_says_how_clients_at_different_addresses_can_share_calls(subject):
