@@ -15,13 +15,12 @@ std::vector<ReachableCluster> reachable_clusters(const Settings& settings) {
         clusters.emplace(cluster.name, &cluster);
 
     std::vector<ReachableCluster> out;
-    std::unordered_map<std::string_view, std::vector<const MatchSettings*>> by_listener;
+    std::unordered_map<std::string_view, ShadowSearch> by_listener;
     std::size_t work = 0;
     for (const RouteSettings& route : settings.routes) {
-        std::vector<const MatchSettings*>& earlier = by_listener[route.listener];
-        const auto shadows_route = [&](const MatchSettings* one) { return shadows(*one, route.match, work); };
-        if (work <= kShadowWorkMax && std::ranges::any_of(earlier, shadows_route)) continue;
-        earlier.push_back(&route.match);
+        ShadowSearch& earlier = by_listener[route.listener];
+        if (work <= kShadowWorkMax && earlier.first_shadowing(route.match, work)) continue;
+        earlier.add(route.match);
         // route.clusters also lists the clusters of [route.ranges], each with weight 1.
         for (const WeightedCluster& choice : route.clusters) {
             const auto found = clusters.find(choice.name);

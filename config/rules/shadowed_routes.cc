@@ -83,6 +83,23 @@ bool shadows(const MatchSettings& earlier, const MatchSettings& later) {
     return shadows(earlier, later, work);
 }
 
+void ShadowSearch::add(const MatchSettings& match) {
+    index_.add(static_cast<std::uint32_t>(matches_.size()), match.host, path_or_prefix(match), match.headers);
+    matches_.push_back(&match);
+}
+
+std::optional<std::size_t> ShadowSearch::first_shadowing(const MatchSettings& later,
+                                                         std::size_t& work) const {
+    const auto for_each_header = [&](const auto& visit) {
+        for (const HeaderMatch& header : later.headers)
+            visit(header.name, header.value);
+    };
+    const std::uint32_t found =
+        index_.first(later.host, path_or_prefix(later), for_each_header,
+                     [&](std::uint32_t earlier) { return shadows(*matches_[earlier], later, work); });
+    return found != RouteIndex::kNone ? std::optional<std::size_t>(found) : std::nullopt;
+}
+
 std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
     work += 1 + a.headers.size() * b.headers.size() + a.methods.size() * b.methods.size();
     if (!host_covers(a.host, b.host) && !host_covers(b.host, a.host)) return std::nullopt;

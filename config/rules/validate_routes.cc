@@ -161,27 +161,28 @@ class RouteChecks {
         return false;
     }
 
-    // Compares a route with all earlier ones. That takes quadratic time, so the check gives up after
-    // kShadowWorkMax comparisons.
+    // The check gives up after kShadowWorkMax comparisons, which takes thousands of routes that the index
+    // cannot tell apart.
     void check_shadowing(std::size_t index) {
         const RouteSettings& route = *routes_[index];
-        for (std::size_t k = 0; k < index && !gave_up_; ++k) {
-            const RouteSettings& before = *routes_[k];
-            if (work_ > kShadowWorkMax) {
-                gave_up_ = true;
-                diagnostics_.warning(
-                    key_of(route),
-                    "too many routes to check whether this one and the later ones can ever match");
-            } else if (shadows(before.match, route.match, work_)) {
-                const bool does_harm = drops_guard(before, route) && !is_detour(before, index);
-                report(does_harm, key_of(route),
-                       "route " + in_quotes(route.name) + " never matches: route " + in_quotes(before.name) +
-                           " (line " + std::to_string(diagnostics_.position_of(key_of(before)).line) +
-                           ") comes first and matches all its requests" +
-                           (does_harm ? ", so they bypass its guard; move it above that route" : ""));
-                return;
-            }
+        if (gave_up_) return;
+        if (index != 0 && work_ > kShadowWorkMax) {
+            gave_up_ = true;
+            diagnostics_.warning(
+                key_of(route), "too many routes to check whether this one and the later ones can ever match");
+            return;
         }
+
+        const std::optional<std::size_t> first = earlier_.first_shadowing(route.match, work_);
+        earlier_.add(route.match);
+        if (!first) return;
+        const RouteSettings& before = *routes_[*first];
+        const bool does_harm = drops_guard(before, route) && !is_detour(before, index);
+        report(does_harm, key_of(route),
+               "route " + in_quotes(route.name) + " never matches: route " + in_quotes(before.name) +
+                   " (line " + std::to_string(diagnostics_.position_of(key_of(before)).line) +
+                   ") comes first and matches all its requests" +
+                   (does_harm ? ", so they bypass its guard; move it above that route" : ""));
     }
 
     // Returns whether `route` diverts all requests of a route from `first` on to other clusters, as a route
@@ -204,6 +205,7 @@ class RouteChecks {
     Diagnostics& diagnostics_;
     std::size_t& work_;
     std::vector<const RouteSettings*> routes_;
+    ShadowSearch earlier_;
     bool gave_up_ = false;
 };
 

@@ -145,13 +145,22 @@ GuardedSettings guarded_by(const std::string& group, const config::Settings& set
 // groups.
 std::set<std::string> inheriting_groups(const config::Settings& before, const config::Settings& after) {
     std::set<std::string> out;
+    struct Heirs {
+        config::ShadowSearch search;
+        std::vector<const config::RouteSettings*> routes;
+    };
+    std::map<std::string_view, Heirs> by_listener;
+    for (const config::RouteSettings& route : after.routes) {
+        by_listener[route.listener].search.add(route.match);
+        by_listener[route.listener].routes.push_back(&route);
+    }
+
     std::size_t work = 0;
     for (const config::RouteSettings& old : before.routes) {
         if (!old.leader_guard.empty()) continue;
-        const auto heir = std::ranges::find_if(after.routes, [&](const config::RouteSettings& route) {
-            return route.listener == old.listener && config::shadows(route.match, old.match, work);
-        });
-        if (heir != after.routes.end() && !heir->leader_guard.empty()) out.insert(heir->leader_guard);
+        const Heirs& heirs = by_listener[old.listener];
+        const std::optional<std::size_t> heir = heirs.search.first_shadowing(old.match, work);
+        if (heir && !heirs.routes[*heir]->leader_guard.empty()) out.insert(heirs.routes[*heir]->leader_guard);
         if (work <= config::kShadowWorkMax) continue;
         for (const config::LeadershipSettings& group : after.leadership)
             out.insert(group.name);

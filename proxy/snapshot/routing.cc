@@ -48,6 +48,17 @@ bool matches_apart_from_path(const config::MatchSettings& match, const http::Req
     });
 }
 
+// Returns the index of the listener's first route that `matches`, among those that could match the request.
+template <typename Matches>
+std::uint32_t first_candidate(const ListenerEntry& listener, const http::RequestHead& head,
+                              std::string_view path, const Matches& matches) {
+    const auto for_each_header = [&](const auto& visit) {
+        for (const http::FieldRef& field : head.all())
+            visit(head.name(field), head.value(field));
+    };
+    return listener.index.first(host_of(head), path, for_each_header, matches);
+}
+
 // Collects the settings of a route that depend on the path. The cluster's hash_key is left out, even if it is
 // taken from the path: every endpoint can serve every hash key, so misreading that key does no harm.
 filters::PathRoute path_route(const RouteEntry& route) {
@@ -139,7 +150,7 @@ struct SpellingSearch {
                    filters::reading_matches(listener.routes[route].path_route, path, decodings, ignored) &&
                    !own_names_path(route) && !corrects_spelling(settings(route)) && !is_shadowed(route);
         };
-        return std::min(own, listener.index.first(host_of(head), path, takes));
+        return std::min(own, first_candidate(listener, head, path, takes));
     }
 
     // Returns true if the `path` setting of the route `own` matches this request, in which case the route
@@ -159,7 +170,7 @@ struct SpellingSearch {
         const auto hides = [&](std::uint32_t earlier) {
             return earlier < route && config::shadows(settings(earlier).match, settings(route).match);
         };
-        return listener.index.first(host_of(head), path, hides) != filters::RouteIndex::kNone;
+        return first_candidate(listener, head, path, hides) != config::RouteIndex::kNone;
     }
 };
 
@@ -172,13 +183,13 @@ RouteChoice route_of_spelling(const ListenerEntry& listener, const http::Request
     // note whether a route with a guard was skipped on the way. Only in that rare case is a second search
     // needed.
     bool passed_guard = false;
-    const std::uint32_t own = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
+    const std::uint32_t own = first_candidate(listener, head, path, [&](std::uint32_t candidate) {
         const RouteEntry& route = listener.routes[candidate];
         if (matches(route.path_route, path)) return reachable(candidate);
         passed_guard = passed_guard || has_guard(*route.settings, method);
         return false;
     });
-    if (own == filters::RouteIndex::kNone) return {};
+    if (own == config::RouteIndex::kNone) return {};
     if (!passed_guard) return {.route = &listener.routes[own]};
     const SpellingSearch search{.listener = listener,
                                 .head = head,
@@ -381,7 +392,7 @@ void index_routes(ListenerEntry& listener) {
         const std::string& pattern = pattern_of(route);
         listener.matches_escapes |= pattern.find('%') != std::string::npos;
         for (unsigned decodings = 0; decodings <= filters::kDecodingsMax; ++decodings)
-            listener.index.add(i, match.host, filters::decoded_pattern(pattern, decodings));
+            listener.index.add(i, match.host, filters::decoded_pattern(pattern, decodings), match.headers);
         listener.has_guards |= has_guard(*route.settings, {}) || route.settings->idempotency.has_value();
         names_methods |= !match.methods.empty();
     }

@@ -104,12 +104,8 @@ std::shared_ptr<RouteIdempotency> route_idempotency(const config::RouteSettings&
 // Returns the entry with the route's name in `snapshot`, or null. `snapshot` may be null.
 const RouteEntry* same_route(const config::RouteSettings& route, const Snapshot* snapshot) {
     if (snapshot == nullptr) return nullptr;
-    for (const ListenerEntry& listener : snapshot->listeners) {
-        for (const RouteEntry& former : listener.routes) {
-            if (former.settings->name == route.name) return &former;
-        }
-    }
-    return nullptr;
+    const auto former = snapshot->routes_by_name.find(route.name);
+    return former != snapshot->routes_by_name.end() ? former->second : nullptr;
 }
 
 std::shared_ptr<TrialCounts> trial_counts_for(const config::RouteSettings& route, const Snapshot* previous) {
@@ -229,14 +225,6 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
     return entries;
 }
 
-std::uint32_t cluster_index(const Snapshot& snapshot, const std::string& name) {
-    for (std::uint32_t i = 0; i < snapshot.clusters.size(); ++i) {
-        if (snapshot.clusters[i].settings->name == name) return i;
-    }
-    require(false, "validated routes name clusters that exist");
-    return 0;
-}
-
 RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& route,
                        const config::ListenerSettings& listener, const SnapshotParts& parts) {
     Registry& registry = parts.registry;
@@ -249,7 +237,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
 
     std::vector<std::uint32_t> weights;
     for (const auto& choice : route.clusters) {
-        entry.clusters.push_back(cluster_index(snapshot, choice.name));
+        entry.clusters.push_back(snapshot.cluster_indexes.at(choice.name));
         entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, choice.name));
         weights.push_back(choice.weight);
     }
@@ -422,6 +410,8 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->leader_clusters = leader_clusters(snapshot->settings);
     for (ClusterEntry& entry : build_clusters(snapshot->leader_clusters, parts))
         snapshot->clusters.push_back(std::move(entry));
+    for (std::uint32_t i = 0; i < snapshot->clusters.size(); ++i)
+        snapshot->cluster_indexes.emplace(snapshot->clusters[i].settings->name, i);
 
     snapshot->outcomes =
         parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
@@ -461,6 +451,10 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
         for (RouteEntry& route : entry.routes)
             route.outcomes = snapshot->outcomes->at({listener.name, route.settings->name}, workers);
         snapshot->listeners.push_back(std::move(entry));
+    }
+    for (const ListenerEntry& listener : snapshot->listeners) {
+        for (const RouteEntry& route : listener.routes)
+            snapshot->routes_by_name.emplace(route.settings->name, &route);
     }
     return snapshot;
 }

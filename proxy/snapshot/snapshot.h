@@ -12,11 +12,13 @@
 #include <memory>
 #include <set>
 #include <string>
+#include <unordered_map>
 #include <vector>
 
 #include "base/http1/server_connection.h"
 #include "base/metrics/metrics.h"
 #include "config/rules/reachable_clusters.h"
+#include "config/rules/route_index.h"
 #include "config/settings/settings.h"
 #include "filters/filter.h"
 #include "filters/idempotency/rules/key_outcome.h"
@@ -27,7 +29,6 @@
 #include "filters/retry/retry.h"
 #include "filters/route_policies.h"
 #include "filters/routing/path_choice.h"
-#include "filters/routing/route_index.h"
 #include "filters/routing/weighted_pick.h"
 #include "proxy/health/endpoint_address.h"
 #include "proxy/snapshot/cookie_users.h"
@@ -191,7 +192,7 @@ struct ListenerEntry {
     // The configured routes come first, in file order. The forwarding routes follow, and are not in `index`.
     std::vector<RouteEntry> routes;
 
-    filters::RouteIndex index;
+    config::RouteIndex index;
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
 
     // These two count the requests that are invalid or match no route. The vector is indexed by worker.
@@ -235,9 +236,11 @@ struct Snapshot {
     std::vector<config::ClusterSettings> leader_clusters;
 
     std::vector<ListenerEntry> listeners;
+    std::unordered_map<std::string_view, const RouteEntry*> routes_by_name;
     std::vector<ClusterEntry> clusters;
-    std::vector<Http2Metrics> http2;         // per worker
-    std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
+    std::unordered_map<std::string_view, std::uint32_t> cluster_indexes;  // by name
+    std::vector<Http2Metrics> http2;                                      // per worker
+    std::shared_ptr<OutcomeTable> outcomes;                               // shared by all snapshots
 
     // This is null unless a route is observed, and is kept over reloads.
     std::shared_ptr<DuplicateObserver> duplicates;
