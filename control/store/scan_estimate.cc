@@ -10,6 +10,7 @@ namespace {
 struct PlannedScan {
     const KeyRange* range = nullptr;
     Revision revision{};  // 0 or less: the newest
+    RangeRequest::Target sorted_by = RangeRequest::Target::kKey;
 };
 
 struct ScanPlan {
@@ -29,7 +30,7 @@ struct ScanPlan {
         if (const auto* put = std::get_if<PutRequest>(&op.request)) puts.push_back(put->key);
         if (const auto* erase = std::get_if<DeleteRequest>(&op.request)) scans.push_back({&erase->range});
         if (const auto* read = std::get_if<RangeRequest>(&op.request))
-            scans.push_back({&read->range, read->revision});
+            scans.push_back({&read->range, read->revision, read->target});
         if (const auto* inner = std::get_if<TxnRequest>(&op.request)) add(*inner);
     }
 };
@@ -42,6 +43,20 @@ std::uint64_t versions_visited(const Record* record, Revision revision) {
     return count;
 }
 
+bool sorts(const PlannedScan& scan) {
+    return scan.sorted_by != RangeRequest::Target::kKey;
+}
+
+// Expresses the work of sorting one key as a number of visits.
+std::uint64_t sorting_charge(const PlannedScan& scan, const Record* newest) {
+    constexpr std::uint64_t kVisitsPerRecord = 2;
+    constexpr std::uint64_t kComparedBytesPerVisit = 128;
+    const Record* const record = scan.revision.value > 0 ? at_revision(newest, scan.revision) : newest;
+    if (!sorts(scan) || record == nullptr) return 0;
+    if (scan.sorted_by != RangeRequest::Target::kValue) return kVisitsPerRecord;
+    return kVisitsPerRecord + record->fields().value.size() / kComparedBytesPerVisit;
+}
+
 }  // namespace
 
 bool scans_more_than(std::uint64_t records_max, const TxnRequest& txn, const KeyIndex& index,
@@ -49,7 +64,8 @@ bool scans_more_than(std::uint64_t records_max, const TxnRequest& txn, const Key
     constexpr std::size_t kLists = 3;  // compare, success and failure
     ScanPlan plan;
     plan.add(txn);
-    if (plan.scans.size() <= kLists * limits.txn_ops_max) return false;
+    if (plan.scans.size() <= kLists * limits.txn_ops_max && std::ranges::none_of(plan.scans, sorts))
+        return false;
 
     std::ranges::sort(plan.puts);
     std::uint64_t visited = 0;
@@ -61,7 +77,7 @@ bool scans_more_than(std::uint64_t records_max, const TxnRequest& txn, const Key
 
         auto at = index.lower_bound(range.key);
         for (; visited <= records_max && at.valid() && in_range(at.record()->key()); at.next())
-            visited += versions_visited(at.record(), scan.revision);
+            visited += versions_visited(at.record(), scan.revision) + sorting_charge(scan, at.record());
         if (visited > records_max) return true;
     }
     return false;

@@ -68,7 +68,7 @@ class Store {
 
     // Runs check(), and then returns kNoSpace if the store is full and the command may add data. So a full
     // store can still be compacted and emptied. Concurrent proposals may exceed the quota by their own size.
-    // Returns kResponseTooLarge for a nested transaction that would scan too much (scan_estimate.h).
+    // Returns kResponseTooLarge for a transaction that would scan or sort too much (scan_estimate.h).
     Status admit(const Command& command, const Limits& limits) const;
 
     struct Applied {

@@ -1,5 +1,7 @@
 // Implements the reading of ranges: at once for Store::range(), and in steps for RangeRead.
 #include <algorithm>
+#include <iterator>
+#include <utility>
 
 #include "control/store/range_read.h"
 #include "control/store/store.h"
@@ -8,6 +10,8 @@
 namespace outrider::store {
 namespace {
 
+constexpr std::size_t kCandidatesMin = 32;
+
 bool fails_revision_filter(const RangeRequest& request, const Record::Fields& kv) {
     const auto below = [](Revision actual, Revision min) { return min.value != 0 && actual < min; };
     const auto above = [](Revision actual, Revision max) { return max.value != 0 && actual > max; };
@@ -15,37 +19,63 @@ bool fails_revision_filter(const RangeRequest& request, const Record::Fields& kv
            below(kv.create, request.min_create_revision) || above(kv.create, request.max_create_revision);
 }
 
-bool less(RangeRequest::Target target, const Record* left, const Record* right) {
-    const Record::Fields a = left->fields();
-    const Record::Fields b = right->fields();
-    switch (target) {
-        case RangeRequest::Target::kKey:
-            return a.key < b.key;
-        case RangeRequest::Target::kVersion:
-            return a.version < b.version;
-        case RangeRequest::Target::kCreate:
-            return a.create < b.create;
-        case RangeRequest::Target::kMod:
-            return a.mod < b.mod;
-        case RangeRequest::Target::kValue:
-            return a.value < b.value;
-    }
-    return false;
-}
-
-void sort(const RangeRequest& request, std::vector<const Record*>& found) {
-    const bool descend = request.order == RangeRequest::Order::kDescend;
-    if (request.target == RangeRequest::Target::kKey) {  // already in key order
-        if (descend) std::reverse(found.begin(), found.end());
-        return;
-    }
-    std::stable_sort(found.begin(), found.end(), [&](const Record* a, const Record* b) {
-        return descend ? less(request.target, b, a) : less(request.target, a, b);
-    });
-}
-
 std::size_t limit_of(const RangeRequest& request) {
     return request.limit > 0 ? static_cast<std::size_t>(request.limit) : SIZE_MAX;
+}
+
+// Moves the first `limit` records, by `rank_of` and in sorted order, to the front of `found`. Records of
+// equal rank stay in key order. Each record is unpacked once, and only the selected ones are sorted.
+template <typename RankOf>
+void select_by(RankOf rank_of, bool descend, std::size_t limit, std::vector<const Record*>& found) {
+    using Ranked = std::pair<decltype(rank_of(*found.front())), std::size_t>;  // with the position
+    const auto precedes = [descend](const Ranked& a, const Ranked& b) {
+        const auto order = a.first <=> b.first;
+        return order == 0 ? a.second < b.second : (order > 0) == descend;
+    };
+
+    // Whenever there are twice as many candidates as needed, the worse half is dropped.
+    std::vector<Ranked> best;
+    const auto drop_surplus = [&] {
+        if (best.size() <= limit) return;
+        std::nth_element(best.begin(), best.begin() + static_cast<std::ptrdiff_t>(limit), best.end(),
+                         precedes);
+        best.resize(limit);
+    };
+    for (std::size_t i = 0; i < found.size(); ++i) {
+        best.emplace_back(rank_of(*found[i]), i);
+        if (best.size() / 2 > limit + kCandidatesMin) drop_surplus();
+    }
+    drop_surplus();
+    std::sort(best.begin(), best.end(), precedes);
+
+    std::vector<const Record*> ordered;
+    ordered.reserve(found.size());
+    for (const Ranked& one : best)
+        ordered.push_back(std::exchange(found[one.second], nullptr));
+    std::ranges::copy_if(found, std::back_inserter(ordered),
+                         [](const Record* rest) { return rest != nullptr; });
+    found = std::move(ordered);
+}
+
+// The order of the records beyond the request's limit is unspecified.
+void sort(const RangeRequest& request, std::vector<const Record*>& found) {
+    const bool descend = request.order == RangeRequest::Order::kDescend;
+    const auto select = [&](auto rank_of) {
+        select_by(rank_of, descend, std::min(limit_of(request), found.size()), found);
+    };
+    switch (request.target) {
+        case RangeRequest::Target::kKey:  // already in key order
+            if (descend) std::reverse(found.begin(), found.end());
+            return;
+        case RangeRequest::Target::kVersion:
+            return select([](const Record& record) { return record.fields().version; });
+        case RangeRequest::Target::kCreate:
+            return select([](const Record& record) { return record.fields().create.value; });
+        case RangeRequest::Target::kMod:
+            return select([](const Record& record) { return record.mod().value; });
+        case RangeRequest::Target::kValue:
+            return select([](const Record& record) { return record.fields().value; });
+    }
 }
 
 }  // namespace
