@@ -7,11 +7,14 @@
 
 #include <cstddef>
 #include <map>
+#include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "cli/inject/value.h"
 
 namespace outrider::cli {
@@ -24,7 +27,26 @@ struct Manifest {
     Json wanted;
     // The byte of the input at which the object's document begins.
     std::size_t offset = 0;
+
+    // For a NetworkPolicy, this has the egress rules in `wanted` as JSON with sorted keys, once one was
+    // added.
+    std::set<std::string> egress_texts{};
+
+    // For a NetworkPolicy, these remember whether its egress rules let a sidecar make its own calls.
+    std::optional<bool> admits_api_server{};
+    std::optional<bool> admits_key_store{};
 };
+
+// One destination of a NetworkPolicy's egress rule. A rule without `to` has a peer for all namespaces.
+struct EgressPeer {
+    Manifest* policy;
+    const Json* rule;
+    const Json* peer;
+};
+
+// Returns whether a peer's ipBlock may cover the private addresses of pods. A block with an `except` list is
+// assumed not to, because it usually stands for the internet.
+bool may_contain_pods(const Json& peer);
 
 // These return "" if the field is missing from the object's metadata.
 std::string name_of(const Json& object);
@@ -51,21 +73,37 @@ class ManifestIndex {
                                         std::string_view name) const;
 
     // Finds the Services, monitors or NetworkPolicies that may apply to something with these labels in the
-    // namespace of `object`. For NetworkPolicies, `ports` lists the numbers and names of the ports that
-    // matter.
-    std::vector<Manifest*> selecting(const Json& object, std::string_view kind, const Json& labels,
-                                     const Json& ports = {}) const;
+    // namespace of `object`.
+    std::vector<Manifest*> selecting(const Json& object, std::string_view kind, const Json& labels) const;
+
+    // Finds the egress peers that may lead to such a pod. A peer that names no label is found only if its
+    // rule lists one of the numbers or names in `ports`, or has a range of ports and `matters`.
+    std::vector<EgressPeer> egress_to(const Json& object, const Json& labels, const Json& ports,
+                                      FunctionRef<bool(const Json& rule)> matters) const;
 
   private:
     // An object is filed under several terms, such as its name, or a label that its selector requires.
     using Key = std::pair<std::string, std::string>;  // kind and term
     using ByNamespace = std::map<std::string, std::vector<std::size_t>>;
 
+    std::vector<std::size_t> positions_of(const Json& object, std::string_view kind,
+                                          const std::vector<std::string>& terms) const;
     std::vector<Manifest*> find(const Json& object, std::string_view kind,
                                 const std::vector<std::string>& terms) const;
 
     std::vector<Manifest>& all_;
     std::map<Key, ByNamespace> positions_;
+
+    // positions_ files these like objects of a kind of their own.
+    struct FiledPeer {
+        std::size_t policy;
+        const Json* rule;
+        const Json* peer;
+    };
+    std::vector<FiledPeer> egress_peers_;
+
+    // Has one rule for each distinct list of ports with a range, by that list's term.
+    std::map<std::string, const Json*> rules_with_ranges_;
 };
 
 }  // namespace outrider::cli

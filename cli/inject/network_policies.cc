@@ -1,6 +1,7 @@
 #include "cli/inject/network_policies.h"
 
 #include <algorithm>
+#include <set>
 #include <span>
 
 #include <fmt/format.h>
@@ -23,11 +24,8 @@ bool matches_pods(const Json& selector, const Workload& workload) {
            label_selector_matches(selector, workload.labels());
 }
 
-std::vector<Manifest*> policies_around(const Workload& workload, const InjectPlan& plan) {
-    // admitted_up_to() compares a port's name with "" if it is given no name.
-    const Json ports = Json::array({plan.port, plan.application_port(), plan.port_name,
-                                    port_name(plan.application_port(), plan.containers), ""});
-    return workload.input().selecting(workload.object(), "NetworkPolicy", workload.labels(), ports);
+std::vector<Manifest*> policies_selecting(const Workload& workload) {
+    return workload.input().selecting(workload.object(), "NetworkPolicy", workload.labels());
 }
 
 // Returns the labels that tell the pods of this workload from other pods.
@@ -104,25 +102,23 @@ Json missing_ports(const Workload& workload, const InjectPlan& plan, const Json&
     return ports;
 }
 
-// Returns the peers of an egress rule that may select the workload, narrowed to its sidecars.
-Json sidecars_among_peers(const Workload& workload, const Json& policy, const Json& rule) {
-    const Json everybody = Json::array({{{"namespaceSelector", Json::object()}}});
-    Json peers = Json::array();
-    for (const Json& peer : at(rule, "to").empty() ? everybody : items_of(at(rule, "to"))) {
-        if (at(peer, "ipBlock").is_null() && matches_pods(at(peer, "podSelector"), workload) &&
-            (workload.is_beside(policy) || !at(peer, "namespaceSelector").is_null()))
-            peers.push_back(only_sidecars(workload, peer));
-    }
-    return peers;
+// Returns whether a rule admits the sidecar's port, although it does not admit the service's.
+bool opens_sidecar(const Json& rule, const InjectPlan& plan) {
+    return admitted_up_to(rule, plan.port) != 0 && !admits_application(rule, plan);
 }
 
-// Returns whether a peer's ipBlock may cover the private addresses of pods. A block with an `except` list is
-// assumed not to, because it usually stands for the internet.
-bool may_contain_pods(const Json& peer) {
-    const std::string block = text_of(at(peer, "ipBlock", "cidr"));
-    const auto prefixes = {"0.", "10.", "100.", "172.", "192.168.", "::", "fc", "fd"};
-    return at(peer, "ipBlock", "except").empty() && !block.ends_with("/32") &&
-           std::ranges::any_of(prefixes, [&](const char* prefix) { return block.starts_with(prefix); });
+std::vector<EgressPeer> egress_to(const Workload& workload, const InjectPlan& plan) {
+    // admitted_up_to() compares a port's name with "" if it is given no name.
+    const Json ports = Json::array({plan.port, plan.application_port(), plan.port_name,
+                                    port_name(plan.application_port(), plan.containers), ""});
+    return workload.input().egress_to(workload.object(), workload.labels(), ports, [&](const Json& rule) {
+        return opens_sidecar(rule, plan) || !missing_ports(workload, plan, rule).empty();
+    });
+}
+
+bool may_select(const EgressPeer& to, const Workload& workload) {
+    return at(*to.peer, "ipBlock").is_null() && matches_pods(at(*to.peer, "podSelector"), workload) &&
+           (workload.is_beside(*to.policy->given) || !at(*to.peer, "namespaceSelector").is_null());
 }
 
 void refuse_unless_checked(const Workload& workload, const std::string& problem) {
@@ -132,66 +128,104 @@ void refuse_unless_checked(const Workload& workload, const std::string& problem)
                     kPoliciesAnnotation)};
 }
 
-void append_once(Json& list, const Json& item) {
-    if (std::ranges::none_of(items_of(list), [&](const Json& one) { return same_value(one, item); }))
-        list.push_back(item);
+// These two return whether the item was new.
+bool append_once(Json& list, const Json& item) {
+    if (std::ranges::any_of(items_of(list), [&](const Json& one) { return same_value(one, item); }))
+        return false;
+    list.push_back(item);
+    return true;
 }
 
-// If the policy lets pods connect to the service's port, lets them connect to the sidecar's port too.
-void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& policy) {
-    for (const Json& rule : items_of(at(*policy.given, "spec", "egress"))) {
-        const Json ports = missing_ports(workload, plan, rule);
-        if (ports.empty()) continue;
-        if (std::ranges::any_of(items_of(at(rule, "to")), may_contain_pods)) {
+// A policy may get a rule for each workload, so its rules are not searched one by one.
+bool append_egress_once(Manifest& policy, const Json& rule) {
+    const auto record = [&](const Json& one) {
+        const nlohmann::json sorted(one);
+        return policy.egress_texts
+            .insert(sorted.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace))
+            .second;
+    };
+    Json& rules = policy.wanted["spec"]["egress"];
+    if (policy.egress_texts.empty()) std::ranges::for_each(items_of(rules), record);
+    if (!record(rule)) return false;
+    rules.push_back(rule);
+    return true;
+}
+
+// If an egress rule lets pods connect to the service's port, lets them connect to the sidecar's port too.
+// `peers` are some peers of that one rule. Returns whether its policy has changed.
+bool fit_callers(const Workload& workload, const InjectPlan& plan, std::span<const EgressPeer> peers) {
+    Manifest& policy = *peers.front().policy;
+    const Json ports = missing_ports(workload, plan, *peers.front().rule);
+    if (ports.empty()) return false;
+    Json sidecars = Json::array();
+    for (const EgressPeer& to : peers) {
+        if (may_contain_pods(*to.peer)) {
             refuse_unless_checked(workload,
                                   fmt::format("{} allows egress to port {} in an ipBlock that may contain "
                                               "this workload; select the workload by labels",
                                               title_of(*policy.given), plan.application_port()));
         }
-        if (const Json peers = sidecars_among_peers(workload, *policy.given, rule); !peers.empty())
-            append_once(policy.wanted["spec"]["egress"], {{"to", peers}, {"ports", ports}});
+        if (may_select(to, workload)) sidecars.push_back(only_sidecars(workload, *to.peer));
     }
+    return !sidecars.empty() && append_egress_once(policy, {{"to", sidecars}, {"ports", ports}});
 }
 
 // If the policy selects only this workload, adds the sidecar's port to its ingress rules. If the policy also
 // selects other pods, leaves it unchanged and adds the new rules to `own` instead. `own` is the spec of
-// NAME-outrider, a separate policy that inject creates for this workload.
-void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& policy, Json& own) {
+// NAME-outrider, a separate policy that inject creates for this workload. Returns whether `policy` has
+// changed.
+bool fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& policy, Json& own) {
     const Json& spec = at(*policy.given, "spec");
     const bool alone = !own_labels(workload).empty() &&
                        selects(own_labels(workload), at(spec, "podSelector", "matchLabels"));
+    bool changed = false;
     for (std::size_t i = 0; i < items_of(at(spec, "ingress")).size(); ++i) {
         Json rule = spec["ingress"][i];
         rule["ports"] = missing_ports(workload, plan, spec["ingress"][i]);
         if (alone) {
             for (const Json& port : rule["ports"])
-                append_once(policy.wanted["spec"]["ingress"][i]["ports"], port);
+                changed |= append_once(policy.wanted["spec"]["ingress"][i]["ports"], port);
         } else if (!rule["ports"].empty()) {
             append_once(own["ingress"], rule);
         }
     }
+    return changed;
 }
 
-// Refuses the injection if the egress `rules` would keep the sidecars from reaching the API server or the key
-// store. The input contains neither address, so any plausible rule for one of their usual ports is accepted.
-void check_own_calls(const Workload& workload, const InjectPlan& plan, const Json& rules) {
-    const auto admits = [&](std::span<const std::uint16_t> ports, bool may_be_pod) {
-        return std::ranges::any_of(rules, [&](const Json& rule) {
-            const Json& peers = items_of(at(rule, "to"));
-            const auto fits = [&](const Json& peer) {
-                return peer.contains("ipBlock") || (may_be_pod && !at(rule, "ports").empty());
-            };
-            return (peers.empty() || std::ranges::any_of(peers, fits)) &&
-                   std::ranges::any_of(ports,
-                                       [&](std::uint16_t port) { return admitted_up_to(rule, port) != 0; });
-        });
-    };
-    if (plan.standby && !admits(kApiServerPorts, /*may_be_pod=*/false))
+// The input contains neither the API server's address nor the key store's, so any plausible rule for one of
+// their usual ports is accepted.
+bool admits_calls(const Manifest& policy, std::span<const std::uint16_t> ports, bool may_be_pod) {
+    return std::ranges::any_of(items_of(at(*policy.given, "spec", "egress")), [&](const Json& rule) {
+        const Json& peers = items_of(at(rule, "to"));
+        const auto fits = [&](const Json& peer) {
+            return peer.contains("ipBlock") || (may_be_pod && !at(rule, "ports").empty());
+        };
+        return (peers.empty() || std::ranges::any_of(peers, fits)) &&
+               std::ranges::any_of(ports,
+                                   [&](std::uint16_t port) { return admitted_up_to(rule, port) != 0; });
+    });
+}
+
+// Refuses the injection if the `policies` that restrict the pods' egress would keep the sidecars from
+// reaching the API server or the key store.
+void check_own_calls(const Workload& workload, const InjectPlan& plan,
+                     const std::vector<Manifest*>& policies) {
+    bool reaches_api_server = false;
+    bool reaches_key_store = false;
+    for (Manifest* const policy : policies) {
+        if (!policy->admits_api_server) {
+            policy->admits_api_server = admits_calls(*policy, kApiServerPorts, /*may_be_pod=*/false);
+            policy->admits_key_store = admits_calls(*policy, kKeyStorePorts, /*may_be_pod=*/true);
+        }
+        reaches_api_server |= *policy->admits_api_server;
+        reaches_key_store |= *policy->admits_key_store;
+    }
+    if (plan.standby && !reaches_api_server)
         refuse_unless_checked(
             workload,
             "no NetworkPolicy lets the sidecars reach the API server; add an egress rule with the ipBlock "
             "and port shown by `kubectl get endpointslice kubernetes -n default`");
-    if (!plan.keys_secret.empty() && !admits(kKeyStorePorts, /*may_be_pod=*/true))
+    if (!plan.keys_secret.empty() && !reaches_key_store)
         refuse_unless_checked(workload,
                               "no NetworkPolicy lets the sidecars reach the key store; add egress rules for "
                               "the store's port and for DNS");
@@ -213,17 +247,15 @@ void add_own_policy(Workload& workload, const Json& spec) {
 
 std::uint16_t opened_up_to(const Workload& workload, const InjectPlan& plan) {
     if (!workload.earlier_sidecar().is_null() || !plan.inbound || plan.application_port() == 0) return 0;
-    for (const Manifest* manifest : policies_around(workload, plan)) {
-        const Json& policy = *manifest->given;
-        for (const bool ingress : {true, false}) {
-            for (const Json& rule : items_of(at(policy, "spec", ingress ? "ingress" : "egress"))) {
-                const std::uint16_t last = admitted_up_to(rule, plan.port);
-                if (last == 0 || admits_application(rule, plan)) continue;
-                if (ingress ? isolates(workload, policy, "Ingress")
-                            : !sidecars_among_peers(workload, policy, rule).empty())
-                    return last;
-            }
+    for (const Manifest* policy : policies_selecting(workload)) {
+        if (!isolates(workload, *policy->given, "Ingress")) continue;
+        for (const Json& rule : items_of(at(*policy->given, "spec", "ingress"))) {
+            if (opens_sidecar(rule, plan)) return admitted_up_to(rule, plan.port);
         }
+    }
+    for (const EgressPeer& to : egress_to(workload, plan)) {
+        if (opens_sidecar(*to.rule, plan) && may_select(to, workload))
+            return admitted_up_to(*to.rule, plan.port);
     }
     return 0;
 }
@@ -240,32 +272,36 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
     const Json members = Json::array({only_sidecars(workload)});
     const Json port = Json::array({{{"port", plan.port}}});
     Json own = only_sidecars(workload);
-    // Collects the egress rules for the pods. It stays null if no policy restricts their egress.
-    Json calls;
-    for (Manifest* policy : policies_around(workload, plan)) {
-        const Json before = policy->wanted;
-        fit_callers(workload, plan, *policy);
+    std::set<const Manifest*> changed;
+    const std::vector<EgressPeer> peers = egress_to(workload, plan);
+    for (auto first = peers.begin(); first != peers.end();) {
+        const auto end =
+            std::find_if(first, peers.end(), [&](const EgressPeer& to) { return to.rule != first->rule; });
+        if (fit_callers(workload, plan, {first, end})) changed.insert(first->policy);
+        first = end;
+    }
+
+    std::vector<Manifest*> restricting_egress;
+    for (Manifest* policy : policies_selecting(workload)) {
         if (isolates(workload, *policy->given, "Ingress")) {
-            fit_ingress(workload, plan, *policy, own);
+            if (fit_ingress(workload, plan, *policy, own)) changed.insert(policy);
             if (forwards) append_once(own["ingress"], {{"from", members}, {"ports", port}});
             for (const Json& rule : control_ingress_rules(workload, plan))
                 append_once(own["ingress"], rule);
         }
         if (isolates(workload, *policy->given, "Egress")) {
-            const Json& rules = items_of(at(*policy->given, "spec", "egress"));
-            if (calls.is_null()) calls = Json::array();
-            calls.insert(calls.end(), rules.begin(), rules.end());
+            restricting_egress.push_back(policy);
             if (forwards) append_once(own["egress"], {{"to", members}, {"ports", port}});
             for (const Json& rule : control_egress_rules(workload, plan))
                 append_once(own["egress"], rule);
         }
-        if (before != policy->wanted)
-            workload.warn(title_of(before) +
-                          " now also allows the sidecar's traffic. To undo the injection, roll the workload "
-                          "back before that policy");
     }
+    for (const Manifest* policy : changed)
+        workload.warn(title_of(*policy->given) +
+                      " now also allows the sidecar's traffic. To undo the injection, roll the workload "
+                      "back before that policy");
 
-    if (!calls.is_null()) check_own_calls(workload, plan, calls);
+    if (!restricting_egress.empty()) check_own_calls(workload, plan, restricting_egress);
     if (own.contains("ingress")) own["policyTypes"].push_back("Ingress");
     if (own.contains("egress")) own["policyTypes"].push_back("Egress");
     if (own.contains("policyTypes")) add_own_policy(workload, own);

@@ -47,12 +47,20 @@ struct Indexed {
         for (const Json& object : objects)
             all.push_back({.given = &object, .wanted = object});
     }
-    std::string selecting(const std::string& space, const char* kind, const std::string& labels,
-                          const Json& ports = Json::array({80})) {
+    std::string selecting(const std::string& space, const char* kind, const std::string& labels) {
         std::string names;
         const Json object = {{"metadata", {{"namespace", space}}}};
-        for (const Manifest* found : ManifestIndex(all).selecting(object, kind, yaml(labels), ports))
+        for (const Manifest* found : ManifestIndex(all).selecting(object, kind, yaml(labels)))
             names += name_of(*found->given);
+        return names;
+    }
+    std::string egress_to(const std::string& space, const std::string& labels, int port) {
+        std::string names;
+        const Json object = {{"metadata", {{"namespace", space}}}};
+        const auto matters = [](const Json&) { return true; };
+        for (const EgressPeer& to :
+             ManifestIndex(all).egress_to(object, yaml(labels), Json::array({port}), matters))
+            names += name_of(*to.policy->given);
         return names;
     }
 
@@ -84,26 +92,49 @@ TEST(ManifestIndex, APolicyIsFoundFromThePodsThatItsEgressLeadsTo) {
                   policy("b", "{podSelector: {matchLabels: {app: shop}}, namespaceSelector: {}}") +
                   policy("c", "{podSelector: {matchLabels: {app: dns}}}") +
                   policy("d", "{ipBlock: {cidr: 10.0.0.0/8}}") + policy("e", "") + "]");
-    EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: shop}"), "abde");
-    EXPECT_EQ(input.selecting("two", "NetworkPolicy", "{app: shop}"), "bde");
+    EXPECT_EQ(input.egress_to("one", "{app: shop}", 80), "abde");
+    EXPECT_EQ(input.egress_to("two", "{app: shop}", 80), "bde");
+    EXPECT_EQ(input.egress_to("one", "{app: shop}", 81), "ab");
     EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: caller}"), "abcde");
-    EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: shop}", Json::array({81})), "ab");
 }
 
-TEST(InjectAtScale, TheCostOfAWorkloadDoesNotDependOnTheirNumber) {
-    const auto cost_of_each = [](int count) {
-        const std::string policy =
-            "---\napiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: shop}\n"
-            "spec: {podSelector: {matchLabels: {app: shop}}, egress: [{ports: [{port: 53}]}]}\n";
-        std::string text;
-        for (int i = 0; i < count; ++i)
-            text += "---\n" + replaced(shop() + policy, "shop", fmt::format("shop{}", i));
+// Each workload adds `each` to the end of the input, after one `head`. NAME stands for the workload's name.
+void expect_constant_cost_per_workload(const std::string& head, const std::string& each) {
+    const auto cost_of_each = [&](int count) {
+        std::string workloads;
+        std::string policies = head;
+        for (int i = 0; i < count; ++i) {
+            workloads += "---\n" + replaced(shop(), "shop", fmt::format("shop{}", i));
+            policies += replaced(each + "\n# NAME\n", "NAME", fmt::format("shop{}", i));
+        }
         const auto began = cpu_time();
-        EXPECT_EQ(refusal(text), "no refusal");
+        EXPECT_EQ(refusal(workloads + policies), "no refusal");
         return (cpu_time() - began).count() / count;
     };
-    // A scan of the input for each workload gives a ratio above 10.
-    EXPECT_LT(cost_of_each(1500) / cost_of_each(50), 4);
+    // A scan of the policies for each workload gives a ratio above 5.
+    EXPECT_LT(cost_of_each(800) / cost_of_each(40), 3) << head << each;
+}
+
+std::string policy_for(const std::string& name, const std::string& selector) {
+    return "---\napiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: " + name +
+           "}\nspec:\n  podSelector: " + selector + "\n  policyTypes: [Egress]\n  egress:\n";
+}
+
+TEST(InjectAtScale, TheCostOfAWorkloadDoesNotDependOnTheNumberOfPolicies) {
+    const std::string own =
+        policy_for("NAME", "{matchExpressions: [{key: app, operator: In, values: [NAME]}]}");
+    for (const char* rule :
+         {"{ports: [{port: 53}]}", "{ports: [{port: 1024, endPort: 65535}]}",
+          "{ports: [{port: 8000}], to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}"})
+        expect_constant_cost_per_workload("", own + "  - " + rule);
+}
+
+TEST(InjectAtScale, TheCostOfAWorkloadDoesNotDependOnTheSizeOfASharedPolicy) {
+    const std::string shared = policy_for("all", "{}");
+    const std::string peer = "{podSelector: {matchLabels: {app: NAME}}}";
+    expect_constant_cost_per_workload(shared, "  - {ports: [{port: 8000}], to: [" + peer + "]}");
+    expect_constant_cost_per_workload(shared + "  - ports: [{port: 8000}]\n    to:\n", "    - " + peer);
+    expect_constant_cost_per_workload(shared + "  - ports: [{port: 8000}]\n", "");
 }
 
 }  // namespace
