@@ -34,6 +34,11 @@ class Running:
         count = work()
         return float(run_seconds(self.child.pids()) - before) * 1e6 / count
 
+    def run_on(self, cores: set[int]) -> None:
+        for pid in self.child.pids():
+            for thread in os.listdir(f"/proc/{pid}/task"):
+                os.sched_setaffinity(int(thread), cores)
+
 
 @dataclasses.dataclass(frozen=True)
 class Lab:
@@ -65,7 +70,7 @@ class Lab:
         return Running(child, port, admin)
 
     def service(self, kind: str) -> int:
-        """Returns the port of the `http1`, `http2`, `grpc` or `bulk` service, which starts on first use."""
+        """Returns the port of one of the services in `commands`, which starts on first use."""
         if kind not in self.services:
             for size in PAGE_SIZES:
                 (self.run / str(size)).write_bytes(grpc_message(size))
@@ -73,7 +78,9 @@ class Lab:
             commands: dict[str, list[object]] = {
                 "http1": [self.build / "bench/outrider-bench-backend"], "http2": nghttpd,
                 "grpc": [*nghttpd, "--trailer", "grpc-status: 0"],
-                "bulk": [sys.executable, "-B", pathlib.Path(BENCH, "peers/bulk.py")]}
+                "bulk": [sys.executable, "-B", pathlib.Path(BENCH, "peers/bulk.py")],
+                "events": ["node", pathlib.Path(BENCH, "peers/streams.js"), "http1"],
+                "grpc streams": ["node", pathlib.Path(BENCH, "peers/streams.js"), "grpc"]}
             port = self.port()
             self.services[kind] = self.start([*commands[kind], port], port, self.load_core).port
         return self.services[kind]

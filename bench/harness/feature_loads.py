@@ -36,13 +36,17 @@ def request_count(lab: Lab, size: int) -> int:
     return max(16, int(lab.seconds * 30_000 / (1 + size / 20_000)))
 
 
-def http1(path: str, *options: object, size: int = 0, body: str = "") -> Load:
-    """`size` is that of a large response. RUN in the path becomes a number that no other run has."""
+def http1(path: str, *options: object, size: int = 0, body: str = "", clients: int = 0,
+          slowness: int = 1) -> Load:
+    """`size` is that of a large response. RUN in the path becomes a number that no other run has.
+
+    `slowness` divides the number of requests."""
     def load(lab: Lab, proxy: Running) -> float:
         file = ["--body-file", lab.file(body, ".json" if body.startswith("{") else "")] if body else []
         moved = size + len(body)
         return send(lab, proxy, "--path", path.replace("RUN", str(time.monotonic_ns())), *file, *options,
-                    "--connections", 32 if moved < 500_000 else 4, "--requests", request_count(lab, moved))
+                    "--connections", clients or (32 if moved < 500_000 else 4),
+                    "--requests", max(64 * bool(clients), request_count(lab, moved) // slowness))
     return load
 
 
@@ -55,24 +59,64 @@ def hold_idle_clients(lab: Lab, proxy: Running, count: int) -> None:
         raise Failed("the idle clients could not connect")
 
 
-def h2load(wire: Wire, size: int, headers: tuple[str, ...] = ()) -> Load:
-    """16 connections, with 8 streams each if they use HTTP/2."""
+def h2load(wire: Wire, size: int, headers: tuple[str, ...] = (), alone: bool = False) -> Load:
+    """16 connections, with 8 streams each if they use HTTP/2. With `alone`, one request at a time."""
     def load(lab: Lab, proxy: Running) -> float:
-        count = max(128, request_count(lab, size + 10 * sum(map(len, headers))))
-        options: list[object] = ["-m", 8] if wire.http2 else ["--h1"]
+        count = max(128, request_count(lab, size + 10 * sum(map(len, headers))) // (5 if alone else 1))
+        options: list[object] = ["-m", 1 if alone else 8] if wire.http2 else ["--h1"]
+        options += ["-c", 1 if alone else 16]
         if wire.service == "grpc":
             options += ["-d", lab.file(grpc_message(size)), "-H", "content-type: application/grpc",
                         "-H", "te: trailers"]
         options += [word for header in headers for word in ("-H", header)]
 
         def work() -> int:
-            text = output_of("h2load", "-n", count, "-c", 16, "-N", 20, f"--tls13-ciphers={CIPHER}", *options,
+            text = output_of("h2load", "-n", count, "-N", 20, f"--tls13-ciphers={CIPHER}", *options,
                              f"{'https' if wire.tls else 'http'}://127.0.0.1:{proxy.port}/{size}")
             if f"status codes: {count} 2xx" not in text or f"({count * size}) data" not in text:
                 raise Failed(" ".join(re.findall(r"^(?:requests|status codes): .*", text, re.M)))
             return count
         return proxy.cpu_us(work)
     return load
+
+
+def streams(wire: Wire) -> Load:
+    """Eight responses at a time bring many messages of 100 bytes. The figure is for one message."""
+    def load(lab: Lab, proxy: Running) -> float:
+        messages = max(50, int(lab.seconds * 4000))
+        options: list[object] = ["--h1", "-c", 8]
+        if wire.http2:
+            options = ["-c", 2, "-m", 4, "-d", lab.file(grpc_message(100)), "-H", "te: trailers",
+                       "-H", "content-type: application/grpc"]
+
+        def work() -> int:
+            text = output_of("h2load", "-n", 8, "-N", 20, *options,
+                             f"http://127.0.0.1:{proxy.port}/{messages}")
+            if f"({8 * messages * 100}) data" not in text:
+                raise Failed(" ".join(re.findall(r"^(?:requests|traffic): .*", text, re.M)))
+            return 8 * messages
+        return proxy.cpu_us(work)
+    return load
+
+
+def websocket(lab: Lab, proxy: Running) -> float:
+    """One client sends a message of 200 bytes, and waits for its echo."""
+    message = b"\x82\xfe\x00\xc0" + bytes(196)
+    with socket.create_connection(("127.0.0.1", proxy.port), 10) as sock:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock.sendall(b"GET /0 HTTP/1.1\r\nHost: bench\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+                     b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n")
+        if b" 101 " not in sock.recv(4096):
+            raise Failed("the upgrade failed")
+
+        def work() -> int:
+            count = request_count(lab, 0) // 4
+            for _ in range(count):
+                sock.sendall(message)
+                if sock.recv(len(message)) != message:
+                    raise Failed("a message was not echoed")
+            return count
+        return proxy.cpu_us(work)
 
 
 def client_context(wire: Wire, version: ssl.TLSVersion) -> ssl.SSLContext | None:
@@ -138,13 +182,14 @@ def connections(wire: Wire, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) ->
     return load
 
 
-def idle_connections(wire: Wire, count: int = 150) -> Load:
+def idle_connections(wire: Wire, count: int = 150, idle_seconds: float = 0) -> Load:
     """Returns the KiB that each further connection adds. The connections stay open until the row ends."""
     def load(lab: Lab, proxy: Running) -> float:
         context = client_context(wire, ssl.TLSVersion.TLSv1_3)
         before = memory_kib(proxy.child.pids())[0]
         for _ in range(count):
             lab.stack.enter_context(connect(proxy, wire, context))
+        time.sleep(idle_seconds)
         return float(memory_kib(proxy.child.pids())[0] - before) / count
     return load
 

@@ -93,6 +93,8 @@ def config_rows() -> Iterator[Row]:
     for method, path in ("GET", "/overview"), ("GET", "/config"), ("POST", "/reload"):
         many, few = (under(outrider(more=own_routes(n)), admin(path, method, n)) for n in (1000, 100))
         yield Row(f"{method} {path}, for each of 1,000 routes", many, baselines={"100 routes": few})
+    most, many = (under(outrider(more=own_routes(n)), admin("/reload", "POST", n)) for n in (9998, 1000))
+    yield Row("POST /reload, for each of 9,999 routes", most, baselines={"1,000 routes": many})
 
 
 def inject(count: int, lab: Lab) -> list[object]:

@@ -13,6 +13,7 @@ from harness.feature_lab import Failed, Lab, Running
 from harness.peers import fill
 
 Starter = Callable[[Lab], Running]
+NGINX_CONNECTIONS = 19000
 
 
 @dataclasses.dataclass(frozen=True)
@@ -26,7 +27,7 @@ class Wire:
 
     @property
     def http2_behind(self) -> bool:
-        return self.service in ("http2", "grpc")
+        return self.service in ("http2", "grpc", "grpc streams")
 
 
 def changed(text: str, old: str, new: str) -> str:
@@ -52,14 +53,17 @@ def outrider_config(lab: Lab, port: int, admin: int, wire: Wire = Wire(), route:
     return text + ('protocol = "http2"\n' if wire.http2_behind else "")
 
 
-def outrider(wire: Wire = Wire(), route: str = "", more: str = "") -> Starter:
+def outrider(wire: Wire = Wire(), route: str = "", more: str = "", cluster: str = "",
+             ready: bool = True) -> Starter:
+    """Without `ready`, the sidecar is returned as soon as it listens."""
     def start(lab: Lab) -> Running:
         port, admin = lab.port(), lab.port()
         text = outrider_config(lab, port, admin, wire, route, more).replace("{DATA}", f"{lab.run}/{port}")
-        sidecar = lab.start([lab.program, "run", "-c", lab.file(text)], admin, lab.proxy_core)
+        sidecar = lab.start([lab.program, "run", "-c", lab.file(text + cluster)], admin, lab.proxy_core)
         for _ in range(600):
             try:
-                urllib.request.urlopen(f"http://127.0.0.1:{admin}/ready").close()
+                if ready:
+                    urllib.request.urlopen(f"http://127.0.0.1:{admin}/ready").close()
                 return Running(sidecar.child, port, admin)
             except OSError:
                 time.sleep(0.05)
@@ -95,7 +99,8 @@ def haproxy(wire: Wire = Wire(), process: str = "", frontend: str = "", more: st
     return start
 
 
-def nginx(wire: Wire = Wire(), location: str = "", default: bool = False) -> Starter:
+def nginx(wire: Wire = Wire(), location: str = "", default: bool = False,
+          connections: int = NGINX_CONNECTIONS) -> Starter:
     def start(lab: Lab) -> Running:
         port = lab.port()
         listen = "backlog=4096" + " http2" * wire.http2
@@ -106,6 +111,10 @@ def nginx(wire: Wire = Wire(), location: str = "", default: bool = False) -> Sta
                        f"ssl_session_tickets {'on' if wire.resumes else 'off'}")
         text = template(lab, "nginx-features.conf", wire, port, default=default)
         text = changed(text, "backlog=4096", listen)
+        text = changed(text, f"connections {NGINX_CONNECTIONS}", f"connections {connections}")
+        if wire.service == "events":
+            text = changed(text, 'Connection "";', "Connection $http_connection; proxy_buffering off; "
+                                                   "proxy_set_header Upgrade $http_upgrade;")
         text = changed(text, "location / {", f"location / {{ client_max_body_size 0; {location}")
         if wire.http2_behind:  # only nginx's gRPC module speaks HTTP/2 to upstreams
             text = changed(text, "proxy_pass http:", "grpc_pass grpc:")

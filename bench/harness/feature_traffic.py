@@ -8,9 +8,11 @@ import ssl
 from collections.abc import Iterator
 
 from harness import feature_loads as loads
-from harness.feature_lab import Lab, Maker, Probe, Row
+from harness.feature_lab import Lab, Maker, Probe, Row, Running
 from harness.feature_loads import KEY, Load, http1
-from harness.feature_proxies import Starter, Wire, default_peers, outrider, routes, tuned_peers
+from harness.feature_proxies import (NGINX_CONNECTIONS, Starter, Wire, default_peers, haproxy, nginx,
+                                     outrider,
+                                     routes, tuned_peers)
 
 PLAIN = Wire()
 SIZES = {"1 KB": 1024, "100 KB": 102400, "1 MB": 10**6, "10 MB": 10**7}
@@ -61,10 +63,10 @@ def http1_rows() -> Iterator[Row]:
             if label == "10 MB":
                 yield Row(f"HTTP/1.1 {way}, {label}, default peers", under(outrider(), load),
                           {peer: under(start, load) for peer, start in default_peers(PLAIN).items()})
-            if way == "upload" and size >= 10**6:
-                yield Row(f"HTTP/1.1 upload, {label}, observe_duplicates = false",
-                          under(outrider(route="observe_duplicates = false"), load),
-                          {peer: under(start, load) for peer, start in tuned_peers(PLAIN, True).items()})
+            if size >= 10**6:
+                many = http1(f"/{size}", size=size, clients=32) if way == "download" \
+                    else http1("/0", body="x" * size, clients=32)
+                yield against_peers(f"HTTP/1.1 {way}, {label}, 32 clients", PLAIN, many, large=True)
     yield against_peers("HTTP/1.1 chunked upload, 1 MB", PLAIN,
                         http1("/0", "--chunked", body="x" * 10**6), large=True)
     yield against_peers("HTTP/1.1, 90 headers", PLAIN, http1("/1024", "--extra-fields", 90))
@@ -87,11 +89,33 @@ def http2_rows() -> Iterator[Row]:
         for label in SMALL_AND_LARGE:
             yield against_peers(f"{name}, {label}", wire, loads.h2load(wire, SIZES[label]), label != "1 KB")
     headers = tuple(f"x-trace-{i}: {token(20 + i % 7)}{i}" for i in range(90))
-    yield against_peers("HTTP/2, 90 headers", both, loads.h2load(both, 1024, headers))
+    for count in 25, 90:
+        yield against_peers(f"HTTP/2, {count} headers", both, loads.h2load(both, 1024, headers[:count]))
     yield against_peers("gRPC, 4 KB token", grpc,
                         loads.h2load(grpc, 100, (f"authorization: Bearer {token(4096)}",)))
     for name, wire in ("HTTP/2", Wire(http2=True)), ("TLS and HTTP/2", Wire(http2=True, tls="P-256")):
-        yield against_peers(f"{name}, idle connection", wire, loads.idle_connections(wire), unit="KiB")
+        # Outrider releases a connection's buffers within two seconds, and the peers at once.
+        yield Row(f"{name}, idle connection",
+                  under(outrider(wire), loads.idle_connections(wire, idle_seconds=2.2)),
+                  {"HAProxy": under(haproxy(wire), loads.idle_connections(wire)),
+                   "nginx": functools.partial(idle_in_nginx, wire)}, unit="KiB")
+
+
+def idle_in_nginx(wire: Wire, lab: Lab) -> Probe:
+    """Adds the memory that nginx allocates at startup for each possible connection."""
+    few = 2000
+    large, small = nginx(wire)(lab), nginx(wire, connections=few)(lab)
+    for proxy in large, small:
+        loads.connect(proxy, wire, loads.client_context(wire, ssl.TLSVersion.TLSv1_3)).close()
+    at_startup = (loads.resident_mib(lab, large) - loads.resident_mib(lab, small)) * 1024 / (NGINX_CONNECTIONS - few)
+    return lambda: at_startup + loads.idle_connections(wire)(lab, large)
+
+
+def stream_rows() -> Iterator[Row]:
+    events, calls = Wire(service="events"), Wire(http2=True, service="grpc streams")
+    yield against_peers("Server-sent event, 100 bytes", events, loads.streams(events))
+    yield against_peers("gRPC stream message, 100 bytes", calls, loads.streams(calls))
+    yield against_peers("WebSocket echo, 200 bytes", events, loads.websocket)
 
 
 def handshake_rows() -> Iterator[Row]:
@@ -110,6 +134,9 @@ def route_rows() -> Iterator[Row]:
     for shape, (match, target) in ROUTE_SHAPES.items():
         many = outrider(more=routes(1000, functools.partial(numbered_match, match)))
         yield against_plain(f"1,000 routes by {shape}", many, http1(target, "--numbers", 1000))
+    by_header = functools.partial(numbered_match, f'headers = {{ X-Region = "eu", X-Tenant = "{NUMBER}" }}')
+    yield against_plain("1,000 routes by header", outrider(more=routes(1000, by_header)),
+                        loads.h2load(PLAIN, 1024, ("x-region: eu", f"x-tenant: {999:08x}")))
     limit = 'rate_limit = { rate = 1000000, key = "source" }'
     edits = 'headers.request.set = { X-Tenant = "a" }\nheaders.response.remove = ["Server"]'
     for name, route in ("rate_limit", limit), ("Header edits", edits):
@@ -130,8 +157,8 @@ def route_rows() -> Iterator[Row]:
                   baselines={"turned off": under(outrider(route="observe_duplicates = false"), post)})
 
 
-def keyed(store: str, settings: str = "") -> Starter:
-    return outrider(route=f'idempotency = {{ store = "keys"{settings} }}',
+def keyed(store: str, settings: str = "", wire: Wire = PLAIN, match: str = "") -> Starter:
+    return outrider(wire, route=f'{match}\nidempotency = {{ store = "keys"{settings} }}',
                     more=f'[node]\nservice = "bench"\n[store.keys]\n{store}')
 
 
@@ -147,6 +174,39 @@ def key_rows() -> Iterator[Row]:
         in_json = http1("/100", "--key", "unique", body=compact(document(SIZES[label], id=KEY)))
         yield Row(f"JSON key, {label}", under(keyed(STORES["memory"], ', key = ["json:/id"]'), in_json),
                   baselines={"header key": under(keyed(STORES["memory"]), new)})
+        yield against_plain(f"Key on trial, {label}", keyed(STORES["memory"], ", enforce = false"), new)
+
+        orders = Wire(service="bulk")
+        lookup = ', lookup = { path = "/orders/{json:/id}", match = { "/id" = "{json:/id}" } }'
+        order = http1("/orders", "--key", "unique", body=compact(document(SIZES[label], id=KEY)), clients=8,
+                      slowness=12)
+        yield Row(f"New key with a lookup, {label}", under(keyed(STORES["memory"], lookup, orders, 'match.path = "/orders"'), order),
+                  baselines={"no lookup": under(keyed(STORES["memory"], wire=orders), order)})
+
+
+def on_both_cores(start: Starter) -> Starter:
+    """On one core, handing work to another thread costs much less than it does in production."""
+    def started(lab: Lab) -> Running:
+        proxy = start(lab)
+        proxy.run_on({lab.load_core, lab.proxy_core})
+        return proxy
+    return started
+
+
+def one_client_rows() -> Iterator[Row]:
+    """One request at a time, so that no wake-up or system call is shared."""
+    def alone(*options: object, body: str = "") -> Load:
+        return http1("/1024", *options, body=body, clients=1, slowness=5)
+
+    yield against_peers("One client, HTTP/1.1", PLAIN, alone())
+    both = Wire(http2=True, service="http2")
+    yield against_peers("One client, HTTP/2", both, loads.h2load(both, 1024, alone=True))
+    order = compact(document(1024, id=1))
+    for name, store, key in (("new key in a memory store", "memory", "unique"),
+                             ("new key in a log store", "log", "unique"), ("replay", "memory", "pool:100")):
+        load = alone("--key", key, body=order)
+        yield Row(f"One client, {name}", under(on_both_cores(keyed(STORES[store])), load),
+                  baselines={"plain proxying": under(on_both_cores(outrider()), load)})
 
 
 def batch_rows() -> Iterator[Row]:
@@ -169,4 +229,5 @@ def batch_rows() -> Iterator[Row]:
 
 
 def rows() -> list[Row]:
-    return [*http1_rows(), *http2_rows(), *handshake_rows(), *route_rows(), *key_rows(), *batch_rows()]
+    return [*http1_rows(), *http2_rows(), *stream_rows(), *handshake_rows(), *route_rows(), *key_rows(),
+            *one_client_rows(), *batch_rows()]

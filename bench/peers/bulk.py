@@ -1,14 +1,22 @@
 """The bulk endpoint of bench/features: bulk.py PORT
 
 The path names a batch format, and the response has one result for each order in the body. A request for
-/drop gets no response, which leaves its outcome unknown.
+/drop gets no response, which leaves its outcome unknown. A POST to /orders stores the order's id, which a
+GET of /orders/ID then finds.
 """
 import http.server
+import json
 import re
 import sys
 
+ORDERS: set[str] = set()
+
 
 def results(path: str, body: bytes) -> bytes:
+    if path == "/orders":
+        order = json.loads(body)["id"]
+        ORDERS.add(order)
+        return json.dumps({"id": order}).encode()
     each = [b'{"stored":true}'] * body.count(b'"order":')
     if path == "/json-rpc":
         each = [b'{"jsonrpc":"2.0","id":%s,"result":true}' % found
@@ -28,8 +36,15 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path == "/drop":
             self.close_connection = True
             return
-        self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
-                         % (len(body), body))
+        self.reply(200, body)
+
+    def do_GET(self) -> None:
+        order = self.path.removeprefix("/orders/")
+        self.reply(200 if order in ORDERS else 404, json.dumps({"id": order}).encode())
+
+    def reply(self, status: int, body: bytes) -> None:
+        self.wfile.write(b"HTTP/1.1 %d -\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+                         % (status, len(body), body))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,5 @@
 """Long-running tests of exactly-once routes: all interleavings, a million keys, and two benchmarks."""
+import os
 import pathlib
 import subprocess
 import sys
@@ -68,7 +69,8 @@ def test_unknown_outcome_keys_are_found_among_a_million(report):
 
 @pytest.mark.parametrize("options", [[], ["--pgbouncer"]], ids=["direct", "pgbouncer"])
 def test_retried_payments_are_committed_once_under_kills_and_freezes(options, report):
-    result = subprocess.run([sys.executable, BENCH / "revocations", "--program", PROGRAM, *options],
+    result = subprocess.run([BENCH.parent / "scripts/soak", "revocations", *options],
+                            env={**os.environ, "OUTRIDER_BIN": str(PROGRAM)},
                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     report.append(result.stdout)
     assert result.returncode == 0, result.stdout

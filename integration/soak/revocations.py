@@ -1,11 +1,10 @@
-#!/usr/bin/python3
 """Counts duplicate, unknown and missing payments on an exactly-once route, while every component fails.
 
 Clients send each payment through three sidecars until it is confirmed, and then once more. Meanwhile the
 applications, the sidecars and PostgreSQL are killed and frozen in turn. The database's clock also jumps, so
 that retries revoke the claims of handlers that still run. The exit code is 1 unless all three counts are 0.
 
-    bench/revocations [--payments 10000] [--pgbouncer] [--on-unknown exactly-once] [--program FILE]
+    scripts/soak revocations [--payments 10000] [--pgbouncer] [--on-unknown exactly-once]
 """
 import argparse
 import collections
@@ -13,7 +12,6 @@ import contextlib
 import http.client
 import http.server
 import json
-import os
 import pathlib
 import queue
 import random
@@ -24,9 +22,9 @@ import time
 
 import psycopg2
 
-sys.dont_write_bytecode = True
-SCRIPT = pathlib.Path(__file__).resolve()
-sys.path.insert(0, str(SCRIPT.parent.parent / "integration"))
+from harness import SEED, Process, accepts, free_port, toml_table
+from harness.idempotency.postgres import PgBouncer, Postgres
+from harness.sidecar import Sidecar, cluster, route
 
 CLIENTS = 24
 RATE_MAX = 100  # new payments a second
@@ -184,11 +182,6 @@ def inject_faults(postgres, sidecars, applications, clients):
 
 
 def measure(arguments):
-    # The harness reads OUTRIDER_BIN when it is imported.
-    from harness import SEED, Process, accepts, free_port, toml_table
-    from harness.idempotency.postgres import PgBouncer, Postgres
-    from harness.sidecar import Sidecar, cluster, route
-
     class Application(Process):
         name = "application"
 
@@ -197,7 +190,8 @@ def measure(arguments):
             self.port, self.url = free_port(), url
 
         def command(self):
-            return [sys.executable, str(SCRIPT), "--application", str(self.port), self.url]
+            return ["env", f"PYTHONPATH={pathlib.Path(__file__).parents[1]}", sys.executable, "-B", __file__,
+                    "--application", str(self.port), self.url]
 
         def ready(self):
             return accepts(self.port)
@@ -245,12 +239,10 @@ def main():
     parser.add_argument("--pgbouncer", action="store_true", help="connect through PgBouncer")
     parser.add_argument("--on-unknown", choices=("exactly-once", "reject", "reexecute"),
                         default="exactly-once", help="the other two show what the faults do without the mark")
-    parser.add_argument("--program", default=str(SCRIPT.parent.parent / "build/release/cli/outrider"))
     parser.add_argument("--application", nargs=2, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.application:
         return serve_application(int(arguments.application[0]), arguments.application[1])
-    os.environ["OUTRIDER_BIN"] = arguments.program
     return measure(arguments)
 
 
