@@ -54,6 +54,7 @@ class Budget {
         std::atomic<std::int64_t> fixed_bytes{0};
         std::atomic<std::int64_t> retry_bytes{0};
         std::atomic<std::int64_t> unread_bytes{0};
+        std::atomic<std::int64_t> lent_bytes{0};
         std::atomic<std::int64_t> sockets{0};
 
         // Approximates the highest value of `bytes` since the owner last lowered this one.
@@ -136,6 +137,16 @@ class Budget {
             return false;
         if (retry_bytes_.add(change)) retry_bytes_.publish(shared_->retry_bytes, step_for(bytes_max()));
         return true;
+    }
+
+    // Large socket buffers (base/uv/buffer_loans.h) share an eighth of the limit. None is lent while memory
+    // is short.
+    bool may_lend(std::size_t bytes) const {
+        return load(shared_->lent_bytes) + static_cast<std::int64_t>(bytes) <= bytes_max() / 8 &&
+               !narrows_windows(bytes);
+    }
+    void add_lent_bytes(std::int64_t change) {
+        shared_->lent_bytes.fetch_add(change, std::memory_order_relaxed);
     }
 
     // Records that a client was refused for lack of resources. Clients may have good reasons to read slowly,
@@ -245,6 +256,7 @@ class BasicCharge {
 
 using Charge = BasicCharge<&Budget::add_bytes>;
 using FixedCharge = BasicCharge<&Budget::add_fixed_bytes>;
+using LoanCharge = BasicCharge<&Budget::add_lent_bytes>;
 using UnreadCharge = BasicCharge<&Budget::add_unread_bytes>;
 
 }  // namespace outrider

@@ -87,6 +87,12 @@ std::size_t find_byte(std::string_view text, Test test, std::size_t at = 0) {
         if (const std::uint64_t bits = bits_of(matches_at(text.data() + at, test)); bits != 0)
             return at + static_cast<std::size_t>(std::countr_zero(bits));
     }
+    if (at < text.size() && text.size() >= kWidth) {
+        // The last vector overlaps bytes that were already searched.
+        const std::size_t last = text.size() - kWidth;
+        const std::uint64_t bits = bits_of(matches_at(text.data() + last, test)) >> (at - last);
+        return bits != 0 ? at + static_cast<std::size_t>(std::countr_zero(bits)) : text.size();
+    }
     for (; at < text.size(); ++at) {
         if (test(static_cast<unsigned char>(text[at]))) return at;
     }

@@ -28,6 +28,8 @@ class Linger {
     // Starts the wait at `now`.
     explicit Linger(Instant now = {}) : began_(now), silent_at_(now + kMin) {}
 
+    Instant began() const { return began_; }
+
     // Records that the server has discarded `bytes` more bytes.
     void on_input(Instant now, std::uint64_t bytes) {
         if (bytes == 0) return;

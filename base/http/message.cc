@@ -163,7 +163,13 @@ bool is_forwarding_field(std::string_view name) {
 }
 
 bool imitates_known_field(std::string_view name) {
-    const auto folds = [](char c) { return c != '-' && cgi_folded(c) == '-'; };
+    static constexpr auto kFolds = [] {
+        std::array<bool, 256> folds{};
+        for (std::size_t byte = 0; byte < folds.size(); ++byte)
+            folds[byte] = byte != '-' && cgi_folded(static_cast<char>(byte)) == '-';
+        return folds;
+    }();
+    const auto folds = [](char c) { return kFolds[static_cast<unsigned char>(c)]; };
     if (std::none_of(name.begin(), name.end(), folds)) return false;
 
     // gunicorn treats these two headers as CGI variables, and would then serve a different path from the one

@@ -388,6 +388,27 @@ Step Http1Parser::parse_head(std::string_view input) {
     return {Step::Kind::kHead, consumed};
 }
 
+bool Http1Parser::take_split_head(std::string_view head, std::span<const FieldRef> fields) {
+    const auto is_long = [](const FieldRef& field) { return field.name_size > kFieldNameMax; };
+    if (std::ranges::any_of(fields, is_long))
+        return reject(ParseError::kHeadTooLarge, "headers larger than the limit");
+    begin_message();
+    base_ = head.data();
+
+    const std::string_view first_line =
+        head.substr(0, fields.empty() ? head.size() - 2 : fields[0].name_begin);
+    if (side_ == Side::kRequest) {
+        if (!read_request_line(first_line)) return false;
+        if (state_ != State::kHead) return reject(ParseError::kMalformed, "malformed request line");
+    } else if (llhttp_execute(&parser_, first_line.data(), first_line.size()) != HPE_OK) {
+        return reject(ParseError::kMalformed, "malformed status line");
+    }
+
+    scratch_.fields.assign(fields.begin(), fields.end());
+    head_size_ = static_cast<std::uint32_t>(head.size());
+    return side_ == Side::kRequest ? finish_request_head() : finish_response_head();
+}
+
 // Reads `method SP target SP version CRLF` (RFC 9112 section 3), and enters State::kHead at its end. `bytes`
 // is the head so far; earlier calls have already read its first `head_size_` bytes. The first invalid byte
 // decides the error, so the error does not depend on how the input was split.

@@ -106,6 +106,10 @@ class Http1Parser {
     // Parses `input` up to the next event. Even an empty input may yield kEnd.
     Step step(std::string_view input);
 
+    // Works like step() for a whole head whose lines are already located, as those from HTTP/2 are. `fields`
+    // must be all of its headers, with valid bytes. Returns false after an error. No step() may follow.
+    bool take_split_head(std::string_view head, std::span<const FieldRef> fields);
+
     // Returns how many further bytes of the body may bypass the parser: the rest of a large body that has a
     // Content-Length, and otherwise 0. A smaller body takes so few reads that a splice would not pay.
     std::uint64_t skippable_bytes() const;

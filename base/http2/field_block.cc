@@ -2,20 +2,15 @@
 
 #include "base/bytes.h"
 #include "base/http/grpc.h"
+#include "base/http/head_writer.h"
 
 namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kHardLimitFactor = 4;  // times the limits
 
-// Lifts the HTTP/1.1 parser's limits on the size and number of headers. add() has already applied those
-// limits to the peer's fields. The parser also sees the lines that this file adds, which must not count
-// against the limits.
-http::ParserLimits without_head_limits(http::ParserLimits limits) {
-    limits.head_bytes_max = INT32_MAX;
-    limits.fields_max = INT32_MAX;
-    return limits;
-}
+// A pooled block keeps the memory for this many fields.
+constexpr std::size_t kFieldsKept = 128;
 
 template <typename... Pieces>
 void append(std::string& text, const Pieces&... pieces) {
@@ -101,7 +96,15 @@ void FieldBlock::add_pseudo(std::string_view name, std::string_view value) {
 }
 
 void FieldBlock::add_line(std::string_view name, std::string_view value) {
-    append(text_, name, ": ", value, "\r\n");
+    const std::size_t end = text_.size();
+    const std::size_t begin = end - facts_.head_begin;
+    fields_.push_back(
+        {.name_begin = static_cast<std::uint32_t>(begin),
+         .value_begin = static_cast<std::uint32_t>(begin + name.size() + 2),
+         .value_size = static_cast<std::uint32_t>(value.size()),
+         .name_size = static_cast<std::uint16_t>(std::min<std::size_t>(name.size(), UINT16_MAX))});
+    text_.resize(end + name.size() + value.size() + 4);
+    http::HeadWriter(text_.data() + end).field(name, value);
     ++facts_.lines;
 }
 
@@ -133,16 +136,8 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     if (!more && !facts_.has_length && (method == "POST" || method == "PUT" || method == "PATCH"))
         add_line("content-length", "0");
     text_ += "\r\n";
-    const std::string_view text = std::string_view(text_).substr(facts_.head_begin);
-    const http::Step step = parser.step(text);
-    if (step.kind == http::Step::Kind::kError)
+    if (!parser.take_split_head(std::string_view(text_).substr(facts_.head_begin), fields_))
         return BadHead{http::status_for(parser.error()), parser.error_reason()};
-
-    // Defense in depth: line breaks within a header were already rejected earlier.
-    if (step.kind != http::Step::Kind::kHead || step.consumed != text.size() ||
-        head.field_count != facts_.lines) {
-        return BadHead{400, "a header contains a line break"};
-    }
 
     head.http2 = true;
     if (!more) head.framing = http::Framing::kNone;
@@ -152,7 +147,7 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
 std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimits& limits,
                                               bool any_grpc_authority, http::ParserScratch& scratch) {
     if (facts_.host_differs) return BadHead{400, "Host differs from :authority"};
-    http::ParserLimits parser_limits = without_head_limits(limits);
+    http::ParserLimits parser_limits = limits;
 
     // gRPC clients may send a Unix socket path or a list of addresses as their authority. That value never
     // reaches an HTTP/1.1 upstream, because gRPC calls are forwarded only over HTTP/2.
@@ -169,7 +164,7 @@ std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimit
 }
 
 std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::ParserScratch& scratch) {
-    const http::ParserLimits parser_limits = without_head_limits({});
+    const http::ParserLimits parser_limits;
     http::Http1Parser parser(http::Http1Parser::Side::kResponse, parser_limits, scratch);
     parser.reset(to_head);
     const auto bad = parse(more && !interim(), parser, scratch.response);
@@ -190,6 +185,8 @@ void FieldBlock::to_trailers(const FieldBlock& head, std::vector<http::Field>& o
 void FieldBlock::clear() {
     clear_buffer(text_);
     clear_buffer(cookies_);
+    if (fields_.capacity() > kFieldsKept) std::vector<http::FieldRef>().swap(fields_);
+    fields_.clear();
     facts_ = {};
 }
 

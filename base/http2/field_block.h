@@ -1,8 +1,9 @@
 // Converts the header list of one HEADERS frame into a message head (base/http/message.h) or into trailers.
 // Pure.
 //
-// The fields are written as an HTTP/1.1 head and read by the HTTP/1.1 parser. So HTTP/2 accepts no head that
-// HTTP/1.1 would reject or interpret differently (RFC 9113 section 8.2.1).
+// The fields are laid out as an HTTP/1.1 head, and the HTTP/1.1 parser applies its rules to them. So HTTP/2
+// accepts no head that HTTP/1.1 would reject or interpret differently (RFC 9113 section 8.2.1). The caller
+// has checked the bytes of each name and value: RequestRules for a request, and nghttp2 for a response.
 //
 // Invariant: once a block exceeds its limits, it stores no more fields.
 #pragma once
@@ -93,6 +94,7 @@ class FieldBlock {
     // Holds the values of the pseudo-headers, followed by the head in HTTP/1.1 syntax.
     std::string text_;
 
+    std::vector<http::FieldRef> fields_;  // relative to the head
     std::string cookies_;
     Facts facts_;
 };

@@ -10,6 +10,8 @@ constexpr std::size_t kPooledHeadMax = 4096;
 // If a response ends before its request, END_STREAM is held back (see end_early()) until the client has sent
 // nothing for this long.
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
+// HAProxy drops a response if the stream's reset arrives before it has forwarded that response.
+constexpr Duration kResetGrace = std::chrono::milliseconds(250);
 }  // namespace
 
 void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
@@ -426,17 +428,17 @@ Instant ServerStream::check_reader(Instant now) {
 }
 
 // Resets a stream whose response has ended before its request. RFC 9113 section 8.1 allows an immediate
-// reset, but curl, Java and Node then drop the response, so the reset is normally delayed. It is immediate in
-// three cases:
-//   * the stream is a gRPC call, which is over once its status has been sent
-//   * the client waits for 100 Continue, and so has no upload to finish
-//   * the stream's memory is needed now
+// reset, but curl, Java and Node then drop the response, so the reset is normally delayed. It is immediate if
+// the client waits for 100 Continue, and so has no upload to finish. It follows after kResetGrace if the
+// stream's memory is needed, or if the stream is a gRPC call, which is over once its status has been sent.
 Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
-    const Instant end =
-        state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
     const bool full = state_.evicted || connection_->loop().budget().above(Budget::Level::kEviction);
-    if (now < end && !wire().state.grpc && !state_.awaits_continue && !full) return end;
+    const Instant end =
+        full || wire().state.grpc
+            ? state_.linger->began() + kResetGrace
+            : state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
+    if (now < end && !state_.awaits_continue) return end;
     reset(ErrorCode::kNoError);
     return Instant::max();
 }

@@ -15,6 +15,9 @@ namespace {
 // nghttp2 itself limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
 
+// A connection gives its unused pages back after it has been quiet for between one and two such intervals.
+constexpr Duration kQuietInterval = std::chrono::seconds(1);
+
 // Returns the connection-level window to use once a stream's window has grown. It should be large, so that it
 // does not slow that stream down. But it must be a small part of the memory budget, because a burst of new
 // streams can fill all of it before the peer learns that we have reduced their windows.
@@ -381,12 +384,24 @@ void Session::send() {
 
     loop().flush();  // writes point into stream buffers
     unflushed_ = 0;
+    flushed_lately_ = true;
+    if (!quiet_timer_.scheduled()) loop().schedule(quiet_timer_, kQuietInterval);
     if (violation_ == Violation::kResets) {
         end_with(ErrorCode::kEnhanceYourCalm, violation_);
         return;
     }
     if (nghttp2_session_want_read(session_.get()) == 0 && nghttp2_session_want_write(session_.get()) == 0)
         end();
+}
+
+void Session::release_memory_if_quiet() {
+    if (flushed_lately_) {
+        flushed_lately_ = false;
+        loop().schedule(quiet_timer_, kQuietInterval);
+        return;
+    }
+    // Otherwise a frame may be waiting in the buffer. send() restarts the timer when that frame leaves.
+    if (!blocked() && nghttp2_session_want_write(session_.get()) == 0) memory_.release_pages();
 }
 
 // Writes a HEADERS frame, and adds the fields that nghttp2 was not given. RFC 9113 section 4.1 has the

@@ -23,8 +23,10 @@
 #include <string_view>
 #include <vector>
 
+#include "base/http2/session_memory.h"
 #include "base/http2/stream.h"
 #include "base/list.h"
+#include "base/member_timer.h"
 #include "base/uv/tcp_stream.h"
 
 struct nghttp2_session;
@@ -196,6 +198,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void refill_narrow_window(Stream& stream);
     void send();
     void write_request_head(std::string_view frame);
+    void release_memory_if_quiet();
 
     // Detaches the stream from nghttp2, which may keep the id for longer. on_stream_closed() follows later.
     void mark_closed(Stream& stream, ErrorCode code);
@@ -205,6 +208,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void submit_head(Stream& stream);
 
     const Side side_;
+    SessionMemory memory_;
     const std::unique_ptr<nghttp2_session, Delete> session_;
     List<Stream> streams_;
     std::vector<Stream*> pending_streams_;
@@ -244,6 +248,10 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
 
     // The last stream that closed with a grown window needed this size. The next growth starts from there.
     std::uint32_t last_window_needed_ = 0;
+
+    // Runs from a flush until the connection has been quiet for one whole interval.
+    MemberTimer<&Session::release_memory_if_quiet> quiet_timer_{*this};
+    bool flushed_lately_ = false;
 
     std::optional<Violation> violation_;
     bool begun_ = false;

@@ -369,8 +369,9 @@ nghttp2_session* Session::new_session() {
     // calls.
     nghttp2_option_set_stream_reset_rate_limit(options, UINT32_MAX, UINT32_MAX);
     nghttp2_session* made = nullptr;
-    const auto make = side_ == Side::kServer ? nghttp2_session_server_new2 : nghttp2_session_client_new2;
-    require(make(&made, callbacks, this, options) == 0, "memory for an HTTP/2 session");
+    const auto make = side_ == Side::kServer ? nghttp2_session_server_new3 : nghttp2_session_client_new3;
+    nghttp2_mem allocator = memory_.allocator();
+    require(make(&made, callbacks, this, options, &allocator) == 0, "memory for an HTTP/2 session");
     nghttp2_option_del(options);
     nghttp2_session_callbacks_del(callbacks);
     return made;

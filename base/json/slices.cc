@@ -115,7 +115,7 @@ void JsonSlices::skip_to_value() {
 
 std::string_view JsonSlices::take() {
     skip_to_value();
-    const std::string_view value = rest_.substr(0, value_end(rest_));
+    const std::string_view value = rest_.data() == known_.data() ? known_ : rest_.substr(0, value_end(rest_));
     rest_.remove_prefix(value.size());
     return value;
 }

@@ -30,8 +30,9 @@ std::string with_plain_values(std::string_view text, NonFinite non_finite = NonF
 class JsonSlices {
   public:
     // `container` must be valid JSON that begins with '[' or '{'. All returned views point into that text.
-    explicit JsonSlices(std::string_view container)
-        : rest_(container.substr(1)), is_object_(container[0] == '{') {}
+    // `known` may be a value in it that was sliced before. If that is a child, it is not searched again.
+    explicit JsonSlices(std::string_view container, std::string_view known = {})
+        : rest_(container.substr(1)), known_(known), is_object_(container[0] == '{') {}
 
     // Returns the next element, or the value of the next member. Call it once per child.
     std::string_view next();
@@ -47,6 +48,7 @@ class JsonSlices {
     void skip_to_value();
 
     std::string_view rest_;
+    std::string_view known_;
     std::string_view name_;
     bool is_object_;
 };

@@ -20,6 +20,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "base/uv/socket_option.h"
 
 namespace outrider::uv {
 
@@ -147,11 +148,6 @@ void set_client_options(int fd) {
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kClientIdleSeconds, sizeof kClientIdleSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &kProbeSeconds, sizeof kProbeSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &kProbes, sizeof kProbes);
-}
-
-bool unlock_buffers(int fd) {
-    const int no_locks = 0;
-    return ::setsockopt(fd, SOL_SOCKET, SO_BUF_LOCK, &no_locks, sizeof no_locks) == 0;
 }
 
 Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, bool check_in_use) {
@@ -305,7 +301,7 @@ bool Acceptor::shed_one() {
 // whole connection (RFC 7323, section 2.2).
 void Acceptor::set_narrow_windows(bool narrow) {
     if (narrow == (usual_buffer_ != 0) || origin_ == SocketOrigin::kInherited || !unlock_buffers(fd_)) return;
-    int bytes = 4096;
+    int bytes = kNarrowBuffer;
     if (narrow) {
         socklen_t size = sizeof usual_buffer_;
         ::getsockopt(fd_, SOL_SOCKET, SO_RCVBUF, &usual_buffer_, &size);

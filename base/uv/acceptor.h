@@ -18,6 +18,9 @@ namespace outrider::uv {
 // Limits the unsent bytes that the kernel holds for each connection (TCP_NOTSENT_LOWAT).
 inline constexpr int kUnsentMax = 32 * 1024;
 
+// A client with a narrow window has this SO_RCVBUF (Acceptor::set_narrow_windows()).
+inline constexpr int kNarrowBuffer = 4096;
+
 // Returns a listening socket that the caller owns. The socket is non-blocking, and is closed on exec. An
 // error names the address and the cause.
 //   * For port 0, the kernel picks a port.
@@ -43,9 +46,6 @@ Result<void> check_can_listen(const SocketAddress& address);
 // Enables keepalive on a listening socket, and limits the unsent bytes in the kernel. Accepted connections
 // inherit both options. open_listening_socket() calls this itself.
 void set_client_options(int fd);
-
-// Lets the kernel size the socket's buffers again after SO_RCVBUF. Returns false before Linux 5.14.
-bool unlock_buffers(int fd);
 
 // Duplicates a descriptor. The caller owns the copy, which is closed on exec. Fails if no descriptor is free.
 Result<int> share_socket(int fd);
@@ -89,9 +89,8 @@ class Acceptor final : private Timer {
              SocketOrigin origin = SocketOrigin::kOwn);
 
     // While `narrow` is true, new connections start with a receive window of about 4 KiB instead of 64 KiB,
-    // until TcpStream::fix_receive_buffer_if_near() widens it. A window cannot be taken back, so this is the
-    // only bound on what idle clients can send at once. It needs Linux 5.14, and a socket that is not
-    // inherited.
+    // until their TcpStream widens it. This bounds what idle clients can send at once. It needs Linux 5.14,
+    // and a socket that is not inherited.
     void set_narrow_windows(bool narrow);
 
     // Starts a graceful close: no new handshake begins, and those in progress are still accepted. Call

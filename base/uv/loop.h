@@ -182,6 +182,10 @@ class Loop {
     // Lets the streams of this loop splice (TcpStream::splice_offer()). This takes two file descriptors.
     void enable_splicing() { pipe_.open(); }
 
+    // Lets only about `count` accepted connections have a wide receive window. A further connection that
+    // needs one takes it from the connection that has needed its own least recently. `count` must not be 0.
+    void limit_wide_windows(std::size_t count) { wide_windows_max_ = count; }
+
     TlsLoopState& tls_state();
 
     // Counts the memory and the sockets that the requests of this loop hold.
@@ -276,6 +280,11 @@ class Loop {
 
     // Lists the streams whose sockets are polled for input.
     List<StreamLink> readers_;
+
+    // These serve limit_wide_windows(). The window that was needed least recently comes first.
+    List<StreamLink> wide_windows_;
+    std::size_t wide_window_count_ = 0;
+    std::size_t wide_windows_max_ = SIZE_MAX;
 
     // A stream that calls postpone() waits in the first list until the turn ends, and then in the second.
     List<StreamLink> postponed_;

@@ -20,14 +20,18 @@ void SplicePipe::open(int wanted_bytes) {
     if (::fcntl(write_end_, F_GETPIPE_SZ) < kUsefulBytesMin) close();
 }
 
+void SplicePipe::enlarge() {
+    ::fcntl(write_end_, F_SETPIPE_SZ, kTransferMax);
+}
+
 void SplicePipe::close() {
     if (!is_open()) return;
     ::close(std::exchange(read_end_, -1));
     ::close(std::exchange(write_end_, -1));
 }
 
-SplicePipe::Transfer SplicePipe::transfer(int source, int sink, std::span<char> spill) {
-    const ssize_t taken = ::splice(source, nullptr, write_end_, nullptr, spill.size(), SPLICE_F_NONBLOCK);
+SplicePipe::Transfer SplicePipe::transfer(int source, int sink, std::size_t bytes) {
+    const ssize_t taken = ::splice(source, nullptr, write_end_, nullptr, bytes, SPLICE_F_NONBLOCK);
     if (taken <= 0) return {};
     Transfer result{.taken = static_cast<std::size_t>(taken)};
 
@@ -37,11 +41,12 @@ SplicePipe::Transfer SplicePipe::transfer(int source, int sink, std::span<char> 
     if (left == 0) return result;
 
     // Empty the pipe even if the sink has failed.
-    if (::read(read_end_, spill.data(), static_cast<std::size_t>(left)) != left) {
+    result.unsent.resize(static_cast<std::size_t>(left));
+    if (::read(read_end_, result.unsent.data(), result.unsent.size()) != left) {
         close();
         result.error = -EIO;
     }
-    if (result.error == 0) result.unsent = {spill.data(), static_cast<std::size_t>(left)};
+    if (result.error != 0) result.unsent.clear();
     return result;
 }
 

@@ -7,8 +7,7 @@
 #pragma once
 
 #include <cstddef>
-#include <span>
-#include <string_view>
+#include <string>
 
 namespace outrider::uv {
 
@@ -27,21 +26,25 @@ class SplicePipe {
     void open(int wanted_bytes = kWantedBytes);
     bool is_open() const { return read_end_ >= 0; }
 
+    // Lets one transfer move up to kTransferMax, if the kernel grants that. A pipe starts smaller, because
+    // all processes of a user share fs.pipe-user-pages-soft, which allows only 64 pipes of this size.
+    void enlarge();
+    static constexpr int kTransferMax = 1 << 20;
+
     struct Transfer {
         // This many bytes have left the source. With 0, a read() of the source says why.
         std::size_t taken = 0;
 
         // The sink has not accepted this last part of the taken bytes.
-        std::string_view unsent{};
+        std::string unsent{};
 
         // The sink has failed with this libuv error, and has missed some of the taken bytes.
         int error = 0;
     };
 
-    // Moves up to `spill.size()` bytes between two non-blocking sockets. Transfer::unsent points into
-    // `spill`. Input must be waiting in `source`, because the call would otherwise consume that socket's
-    // error.
-    Transfer transfer(int source, int sink, std::span<char> spill);
+    // Moves up to `bytes` between two non-blocking sockets. Input must be waiting in `source`, because the
+    // call would otherwise consume that socket's error.
+    Transfer transfer(int source, int sink, std::size_t bytes);
 
   private:
     void close();

@@ -30,28 +30,6 @@ constexpr std::uint64_t kUnmeasuredOutputMax = 8 * 1024;
 constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
 constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 
-// If the round-trip time to the peer is shorter than this, the socket gets a receive buffer of a fixed size.
-// Otherwise the kernel would grow the buffer to several megabytes. Only a distant peer needs such a large
-// buffer, and the buffer fills up whenever the stream pauses.
-//
-// The kernel doubles each of the SO_RCVBUF values below. Its default buffer is 128 KiB.
-constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
-
-// The SO_RCVBUF for a nearby client. It is small, because every client can fill its buffer before the memory
-// budget counts the input. With buffers of twice this size, a flood of clients exceeded the memory limit. The
-// drawback of a small buffer is that an upload carries less per round trip.
-constexpr int kNearClientBuffer = 64 * 1024;
-
-// The SO_RCVBUF after use_small_receive_buffer(). Receiving a large response through this buffer takes up to
-// twice as much CPU time.
-constexpr int kSmallBuffer = 16 * 1024;
-
-// A usual first window has at least ten packets, so a smaller one comes from Acceptor::set_narrow_windows().
-constexpr std::uint32_t kNarrowWindowMax = 14'000;
-
-// Such a window is widened once this much has been read, which is more than a TLS handshake takes.
-constexpr std::size_t kNarrowBytesMax = 4096;
-
 // Returns zeros if the kernel does not report the values.
 std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
     std::array<std::uint32_t, SK_MEMINFO_VARS> memory{};
@@ -104,38 +82,6 @@ Result<void> TcpStream::adopt(int fd) {
     return {};
 }
 
-// The size is set once and never changed, because shrinking a buffer that is in use makes the kernel drop
-// packets.
-void TcpStream::fix_receive_buffer_if_near() {
-    tcp_info info{};
-    socklen_t size = sizeof info;
-    ::getsockopt(fd(), IPPROTO_TCP, TCP_INFO, &info, &size);
-
-    // The round-trip time is 0 for a Unix socket, and may be 0 after a SYN cookie or a retransmitted SYN.
-    const bool is_near = info.tcpi_rtt != 0 && std::chrono::microseconds(info.tcpi_rtt) < kNearRoundTrip;
-    if (!is_client_ && info.tcpi_rcv_ssthresh != 0 && info.tcpi_rcv_ssthresh <= kNarrowWindowMax) {
-        receive_window_ = is_near ? Window::kNarrowThenFixed : Window::kNarrowThenGrowing;
-        return;
-    }
-    if (!is_near) return;
-    const int bytes = is_client_ ? kNearUpstreamBuffer : kNearClientBuffer;
-    ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
-}
-
-[[gnu::noinline]] void TcpStream::widen_window_after(std::size_t read_bytes) {
-    narrow_bytes_ = static_cast<std::uint16_t>(std::min(narrow_bytes_ + read_bytes, kNarrowBytesMax));
-
-    // If the owner has paused, a wider window would only fill the kernel's buffer.
-    if (narrow_bytes_ < kNarrowBytesMax || !reading_) return;
-
-    // A larger buffer alone would not widen the window, which the kernel has clamped to the first buffer.
-    const int window_max = 2 * kNearClientBuffer;
-    ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &kNearClientBuffer, sizeof kNearClientBuffer);
-    ::setsockopt(fd(), IPPROTO_TCP, TCP_WINDOW_CLAMP, &window_max, sizeof window_max);
-    if (receive_window_ == Window::kNarrowThenGrowing) unlock_buffers(fd());
-    receive_window_ = Window::kWide;
-}
-
 // A libuv handle cannot move, and always closes its descriptor. So this stream gets a duplicate descriptor.
 Result<void> TcpStream::take_over(TcpStream& from) {
     loop_.flush();
@@ -144,12 +90,7 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     if (!copy) return copy.error();
     if (auto adopted = adopt(*copy); !adopted) return adopted;
 
-    // Let the kernel size the receive buffer again. The new owner speaks HTTP/2, whose flow control already
-    // bounds the input. A full fixed buffer would stall all streams from a proxy in front of Outrider, and
-    // HAProxy 2.6 then opens streams out of order. Before Linux 5.14, this call fails and the size stays
-    // fixed.
-    unlock_buffers(*copy);
-    if (from.receive_window_ != Window::kWide) receive_window_ = Window::kNarrowThenGrowing;
+    take_over_window(from);
     bytes_written_ = from.bytes_written_;
     tls_ = std::move(from.tls_);
     if (tls_) tls_->move_to(*this);
@@ -183,7 +124,7 @@ int TcpStream::dial(const SocketAddress& to) {
     if (to.is_unix()) return notify_connected();
     if (const int error = fallback_ ? bind_source_for(fd, to) : 0; error != 0) return error;
     ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentMax, sizeof kUnsentMax);
-    if (small_receive_buffer_) ::setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &kSmallBuffer, sizeof kSmallBuffer);
+    if (small_receive_buffer_) begin_small_receive_buffer();
 
     auto* request = new uv_connect_t;
     request->data = this;
@@ -212,7 +153,11 @@ void TcpStream::on_dialled(int status) {
         return;
     }
     uv_tcp_nodelay(&tcp_, 1);
-    if (!small_receive_buffer_) fix_receive_buffer_if_near();
+    if (small_receive_buffer_) {
+        fix_small_receive_buffer();
+    } else {
+        fix_receive_buffer_if_near();
+    }
 
     // Clear fallback_ first, because send_to_socket() would otherwise buffer the output again.
     const std::unique_ptr<Fallback> done = std::move(fallback_);
@@ -364,7 +309,7 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
         // Only a small read ends kLarge, because the last read of a large body is usually smaller than kRead.
-        if (data.size() < kMediumReadMin) {
+        if (data.size() < (stream->small_receive_buffer_ ? kMediumReadMin / 2 : kMediumReadMin)) {
             stream->last_read_ = ReadSize::kSmall;
         } else if (stream->last_read_ != ReadSize::kLarge) {
             stream->last_read_ = data.size() < kRead ? ReadSize::kMedium : ReadSize::kLarge;
@@ -375,7 +320,7 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
             stream->on_read(data);
         }
 
-        if (stream->receive_window_ != Window::kWide) stream->widen_window_after(data.size());
+        stream->on_input_taken(data.size());
         return;
     }
 
@@ -703,6 +648,9 @@ void TcpStream::close(bool reset) {
     loop_.cancel(measure_timer_);
     memory_.clear();
     unread_.clear();
+    input_loan_.reset();
+    output_loan_.reset();
+    forget_wide_window();
     reader_.leave_list();
     postponed_link_.leave_list();
     if (!has_handle_) {
@@ -727,6 +675,15 @@ std::size_t TcpStream::read_limit_for_sink() const {
         memory[SK_MEMINFO_SNDBUF] - std::min(memory[SK_MEMINFO_SNDBUF], memory[SK_MEMINFO_WMEM_QUEUED]);
     // The kernel uses part of the buffer for its own metadata.
     return room >= kRead + kRead / 2 ? kLargeRead : kRead;
+}
+
+std::size_t TcpStream::splice_limit_for_sink() const {
+    if (!output_loan_ || !output_loan_->active()) return read_limit_for_sink();
+    const auto memory = socket_memory(fd());
+    const std::int64_t room = std::min<std::int64_t>(memory[SK_MEMINFO_SNDBUF], OutputLoan::kBytes) -
+                              memory[SK_MEMINFO_WMEM_QUEUED];
+    return static_cast<std::size_t>(
+        std::clamp<std::int64_t>(room * 15 / 16, kRead, SplicePipe::kTransferMax));
 }
 
 bool TcpStream::end_arrived() {

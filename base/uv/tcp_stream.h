@@ -29,6 +29,7 @@
 #include "base/member_timer.h"
 #include "base/result.h"
 #include "base/tls/session.h"
+#include "base/uv/buffer_loans.h"
 #include "base/uv/loop.h"
 #include "base/uv/socket_address.h"
 
@@ -50,16 +51,16 @@ class TcpStream {
     // Keeps the kernel from growing the receive buffer, if the TCP handshake shows that the peer is near.
     // Call this at most once, right after adopt(). connect() does the same by itself.
     //
-    // A connection that began with a narrow window (Acceptor::set_narrow_windows()) keeps it for its first 4
-    // KiB.
+    // A connection that began with a narrow window (Acceptor::set_narrow_windows()) keeps it until it needs
+    // a wide one, and Loop::limit_wide_windows() allows that.
     void fix_receive_buffer_if_near();
 
     // connect() gives a near peer this SO_RCVBUF, which the kernel doubles. With 64 KiB, a response of
     // 100 KiB costs 5 to 10 % more CPU.
     static constexpr int kNearUpstreamBuffer = 96 * 1024;
 
-    // Makes unread input wait in the peer's socket instead of this one. Call this before connect(). It lasts
-    // for the whole connection, because the handshake fixes the window's scale (RFC 7323, section 2.2).
+    // Makes unread input wait in the peer's socket instead of this one. Call this before connect(), and
+    // only for a nearby peer. It lasts until the stream gets a loan (buffer_loans.h).
     void use_small_receive_buffer() { small_receive_buffer_ = true; }
     bool has_small_receive_buffer() const { return small_receive_buffer_; }
 
@@ -311,7 +312,6 @@ class TcpStream {
     int notify_connected();
 
     void socket_connected();
-    void widen_window_after(std::size_t read_bytes);
     void poll_input(bool on);
     bool may_read();
     void notify_end(int error);
@@ -333,12 +333,30 @@ class TcpStream {
     // Sends the outbox. Returns false if output must be dropped, after a write error or a missed deadline.
     bool prepare_to_send();
 
+    // These size the socket's buffers (tcp_stream_buffers.cc).
+    void begin_small_receive_buffer();
+    void fix_small_receive_buffer();
+    void count_wide_window();
+    void forget_wide_window();
+    bool make_room_for_wide_window();
+    void record_window_use(std::size_t bytes);
+    void take_over_window(TcpStream& from);
+    void borrow_buffers(TcpStream& sink);
+
+    // Call this whenever input has left the socket.
+    void on_input_taken(std::size_t bytes) {
+        if (input_loan_) [[unlikely]]
+            input_loan_->on_taken(bytes);
+        if (window_.state != Window::State::kUnlimited) record_window_use(bytes);
+    }
+
     // These serve splice_offer() (tcp_stream_splice.cc).
     bool accepts_splice() const;
+    std::size_t splice_limit_for_sink() const;
     bool plan_splice();
     void splice_input();
     void splice_once();
-    void finish_splice(const SplicePipe::Transfer& moved);
+    void finish_splice(SplicePipe::Transfer moved);
 
     void set_queued(std::size_t bytes);
     void measure_kernel_memory();
@@ -358,6 +376,8 @@ class TcpStream {
     std::unique_ptr<Secure> tls_;         // null without secure()
     std::unique_ptr<Fallback> fallback_;  // while connecting to localhost
     std::unique_ptr<Timer> peer_watch_;   // see watch_peer()
+    std::unique_ptr<InputLoan> input_loan_;
+    std::unique_ptr<OutputLoan> output_loan_;
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
 
@@ -385,6 +405,7 @@ class TcpStream {
     bool may_defer_ = false;
     bool has_handle_ = false;
     bool is_client_ = false;  // connect() was called
+    bool is_near_ = false;    // the receive buffer has a fixed size
     bool small_receive_buffer_ = false;
     bool reading_ = false;
     bool paused_ = false;  // by stop_reading()
@@ -402,11 +423,18 @@ class TcpStream {
     static constexpr std::size_t kMediumReadMin = kRead / 4;
     ReadSize last_read_ = ReadSize::kSmall;
 
-    // Says whether the receive window is still narrow, and then whether its wide buffer will have a fixed
-    // size.
-    enum class Window : std::uint8_t { kWide, kNarrowThenFixed, kNarrowThenGrowing };
-    Window receive_window_ = Window::kWide;
-    std::uint16_t narrow_bytes_ = 0;  // read through the narrow window
+    // Describes the receive window of an accepted connection.
+    struct Window {
+        // A window is kWide if it counts against Loop::limit_wide_windows(), and is then in the loop's list.
+        enum class State : std::uint8_t { kUnlimited, kWide, kNarrow };
+
+        Loop::StreamLink link;
+        Instant needed_at{};
+        Instant read_at{};
+        std::uint16_t bytes = 0;  // read since `needed_at`, or since a pause
+        State state = State::kUnlimited;
+    };
+    Window window_{.link = Loop::StreamLink(*this)};
 };
 
 }  // namespace outrider::uv

@@ -19,6 +19,9 @@ bool TcpStream::accepts_splice() const {
     const SpliceOffer offer = splice_offer();
     if (offer.sink == nullptr || !offer.sink->accepts_splice()) return false;
 
+    if (input_loan_ || offer.bytes >= kLargeRead) borrow_buffers(*offer.sink);
+    if (input_loan_) input_loan_->expect(offer.bytes);
+
     // A small piece is cheaper to copy. It may also keep a whole page of the network card alive, which the
     // sink's buffer would not count. The end of the input, an error and urgent data all give 0 here.
     const std::size_t arrived = arrived_bytes();
@@ -28,7 +31,8 @@ bool TcpStream::accepts_splice() const {
     // whose response is longer than its Content-Length.
     if (arrived > offer.bytes) return false;
 
-    loop_.next_splice_ = {.sink = offer.sink, .bytes = std::min(arrived, offer.sink->read_limit_for_sink())};
+    loop_.next_splice_ = {.sink = offer.sink,
+                          .bytes = std::min(arrived, offer.sink->splice_limit_for_sink())};
     return true;
 }
 
@@ -39,6 +43,7 @@ bool TcpStream::accepts_splice() const {
         splice_once();
         loop_.after_socket_event(/*may_run_tasks=*/false);
         if (count == kSplicesMax || !reading_ || last_read_ == ReadSize::kSmall) return;
+        if (input_loan_ && input_loan_->gathers()) return;
         if (!may_read() || !plan_splice()) return;
     }
 }
@@ -51,25 +56,26 @@ void TcpStream::splice_once() {
     // The sink's headers may still wait in the outbox, and sending them may block or break the sink.
     loop_.flush();
     SplicePipe::Transfer moved;
-    if (sink.accepts_splice())
-        moved = loop_.pipe_.transfer(fd(), sink.fd(), loop_.read_buffer().first(plan.bytes));
+    if (sink.accepts_splice()) moved = loop_.pipe_.transfer(fd(), sink.fd(), plan.bytes);
+    const std::size_t taken = moved.taken;
 
     // After kSmall, the next input is read in the ordinary way.
-    last_read_ = moved.taken < kMediumReadMin ? ReadSize::kSmall : ReadSize::kMedium;
-    if (moved.taken == 0) return;
-    release_unread_input(moved.taken);
-    sink.finish_splice(moved);
-    on_spliced_out(moved.taken);
+    last_read_ = taken < kMediumReadMin ? ReadSize::kSmall : ReadSize::kMedium;
+    if (taken == 0) return;
+    release_unread_input(taken);
+    on_input_taken(taken);
+    sink.finish_splice(std::move(moved));
+    on_spliced_out(taken);
 }
 
 // Does for spliced bytes what send_to_socket() does after its system call.
-void TcpStream::finish_splice(const SplicePipe::Transfer& moved) {
+void TcpStream::finish_splice(SplicePipe::Transfer moved) {
     bytes_written_ += moved.taken;
     if (moved.error != 0) {
         write_error_ = moved.error;
         loop_.notify_later(*this);
     } else if (!moved.unsent.empty()) {
-        queue_write(std::string(moved.unsent));
+        queue_write(std::move(moved.unsent));
     }
     measure_kernel_memory();
     on_spliced_in(moved.taken);

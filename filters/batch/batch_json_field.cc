@@ -34,7 +34,7 @@ std::string_view without_brackets(std::string_view array) {
 // in the order of their top-level members.
 std::string rest_of(dom::object root, std::string_view text, std::string_view items) {
     std::vector<std::pair<std::string_view, std::string>> members;
-    JsonSlices slices(text);
+    JsonSlices slices(text, items);
     for (const dom::key_value_pair pair : root) {
         const std::string_view value = slices.next();
         std::string member(slices.name());
@@ -63,7 +63,7 @@ std::pair<std::string, std::string> frame_of(dom::object root, std::string_view 
                                              std::string_view results) {
     std::string frame = "{";
     std::size_t cut = 0;
-    JsonSlices slices(text);
+    JsonSlices slices(text, results);
     for (const dom::key_value_pair pair : root) {
         const std::string_view value = slices.next();
         const bool has_results = encloses(value, results);
@@ -91,7 +91,7 @@ bool has_other_array(dom::element value, std::string_view text, std::string_view
             if (has_other_array(child, slices.next(), results, size)) return true;
         }
     } else if (dom::object object; value.get(object) == simdjson::SUCCESS) {
-        JsonSlices slices(text);
+        JsonSlices slices(text, results);
         for (const dom::key_value_pair pair : object) {
             if (has_other_array(pair.value, slices.next(), results, size)) return true;
         }
@@ -126,7 +126,7 @@ class CopiedValues {
     void add(dom::element value, std::string_view text, std::uint64_t place, bool in_usage) {
         if (text.data() == results_.data() || value.is_null()) return;
         if (dom::object object; value.get(object) == simdjson::SUCCESS) {
-            JsonSlices slices(text);
+            JsonSlices slices(text, results_);
             for (const dom::key_value_pair pair : object) {
                 const std::string_view child = slices.next();
                 const bool is_usage =

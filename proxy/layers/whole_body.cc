@@ -102,6 +102,11 @@ void WholeBody::on_reserved() {
     read();
 }
 
+std::string_view WholeBody::multiplexing_peer() const {
+    const http::ServerStream* const client = request_->body.client();
+    return client != nullptr && request_->head().http2 ? client->peer_ip() : std::string_view();
+}
+
 void WholeBody::read() {
     request_->waits_for = WaitsFor::kRequestBody;
     if (owes_continue_) {

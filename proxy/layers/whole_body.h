@@ -55,6 +55,7 @@ class WholeBody final : private RequestBody::Reader, private BodyQueue::Reader {
     void on_request_end() override;
     void on_reserved() override;
     void on_expired() override { refuse(/*too_large=*/false); }
+    std::string_view multiplexing_peer() const override;
 
     // Returns false if the body must wait, or was refused.
     bool make_room();

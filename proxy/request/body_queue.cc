@@ -1,5 +1,7 @@
 #include "proxy/request/body_queue.h"
 
+#include <vector>
+
 namespace outrider::proxy {
 namespace {
 
@@ -8,6 +10,9 @@ namespace {
 // also prevents a deadlock: if a proxy in front sends two bodies over one connection, it may be unable to
 // finish the reserved body until the waiting body is read.
 constexpr Duration kStalledAfter = std::chrono::seconds(1);
+
+// A peer's bodies may wait again once none of them has stalled or been refused for this long.
+constexpr Duration kPeerBlockedFor = std::chrono::seconds(10);
 
 // Returns true if memory use can grow by `bytes` and still stay below the eviction level by a margin of one
 // eighth of the budget. The margin protects other requests: a body with a reservation is never evicted, so
@@ -45,6 +50,7 @@ void BodyQueue::resize(Reservation& reservation, std::size_t bytes) {
 }
 
 void BodyQueue::on_received(Reader& reader, std::size_t bytes) {
+    reader.received_at_ = loop_.now();
     reader.bytes_since_progress_ += bytes;
     if (reader.bytes_since_progress_ < kProgressBytes) return;
     reader.progress_at_ = loop_.now();
@@ -58,8 +64,35 @@ BodyQueue::Reader* BodyQueue::find_too_slow(Instant now) {
     return nullptr;
 }
 
+bool BodyQueue::blocks_its_peer(const Reader& waiter) const {
+    return !blocked_peers_.empty() && blocked_peers_.contains(waiter.multiplexing_peer());
+}
+
+void BodyQueue::refuse_blocking_waiters(Instant now) {
+    for (const Reader& reader : reading_) {
+        const std::string_view peer = reader.multiplexing_peer();
+        if (!peer.empty() && now - reader.received_at_ >= kStalledAfter)
+            blocked_peers_[std::string(peer)] = now + kPeerBlockedFor;
+    }
+    if (blocked_peers_.empty()) return;
+
+    // A callback may end any reader, so those to refuse move to a list of their own first.
+    std::vector<Reader*> blocking;
+    for (Reader& waiter : waiting_) {
+        if (blocks_its_peer(waiter)) blocking.push_back(&waiter);
+    }
+    List<Reader> refused;
+    for (Reader* const waiter : blocking) {
+        blocked_peers_.find(waiter->multiplexing_peer())->second = now + kPeerBlockedFor;
+        refused.push_back(*waiter);
+    }
+    while (Reader* const waiter = refused.front())
+        expire(*waiter);
+}
+
 void BodyQueue::grant(Reader& reader) {
     reader.since_ = loop_.now();
+    reader.received_at_ = loop_.now();
     reader.progress_at_ = loop_.now();
     reading_.push_back(reader);
     resize(reader.reservation_, reader.wanted_);
@@ -72,11 +105,12 @@ void BodyQueue::expire(Reader& reader) {
 }
 
 void BodyQueue::on_timeout(Instant now) {
+    std::erase_if(blocked_peers_, [now](const auto& peer) { return now >= peer.second; });
     while (Reader* const first = waiting_.front()) {
         const Reader* const oldest = reading_.front();
         const bool stalls = oldest != nullptr && now - oldest->since_ >= kStalledAfter;
         if (fits(first->reservation_, first->wanted_) ||
-            (stalls && has_spare_room(loop_.budget(), first->wanted_))) {
+            ((stalls || blocks_its_peer(*first)) && has_spare_room(loop_.budget(), first->wanted_))) {
             grant(*first);
             first->on_reserved();
         } else if (now - first->since_ >= kWaitMax) {
@@ -86,6 +120,7 @@ void BodyQueue::on_timeout(Instant now) {
         } else {
             // Poll, because the queue is not notified when memory becomes available or when a reader leaves.
             loop_.schedule(*this, std::chrono::milliseconds(250));
+            refuse_blocking_waiters(now);
             return;
         }
     }

@@ -5,9 +5,16 @@
 // Together, the reservations may use 1/4 of the worker's share of the budget, but a single reservation always
 // fits. While they are stuck behind a slow body, they may fill 5/8 of the budget. A reservation only grants
 // permission to read; RequestBody does the memory accounting.
+//
+// Waiting can deadlock with a proxy in front. HAProxy stops reading a client's whole HTTP/2 connection while
+// one of its streams is paused, so the bodies that have a reservation never finish. Once a peer shows this,
+// its bodies are refused instead of waiting.
 #pragma once
 
 #include <cstddef>
+#include <map>
+#include <string>
+#include <string_view>
 
 #include "base/list.h"
 #include "base/uv/loop.h"
@@ -36,8 +43,12 @@ class BodyQueue final : private Timer {
       public:
         virtual void on_reserved() = 0;
 
-        // kWaitMax or kProgressTime has passed. The reader has left the queue, and has no reservation.
+        // kWaitMax or kProgressTime has passed, or waiting would block other bodies. The reader has left the
+        // queue, and has no reservation.
         virtual void on_expired() = 0;
+
+        // Returns the peer's address if the body arrives over HTTP/2, and otherwise "".
+        virtual std::string_view multiplexing_peer() const = 0;
 
       protected:
         explicit Reader(Reservation& reservation) : reservation_(reservation) {}
@@ -52,6 +63,7 @@ class BodyQueue final : private Timer {
         // The grant, or the arrival of the last whole kProgressBytes, happened at this time.
         Instant progress_at_{};
         std::size_t bytes_since_progress_ = 0;
+        Instant received_at_{};  // or granted
     };
 
     explicit BodyQueue(uv::Loop& loop) : loop_(loop) {}
@@ -81,6 +93,8 @@ class BodyQueue final : private Timer {
   private:
     bool fits(const Reservation& reservation, std::size_t bytes) const;
     Reader* find_too_slow(Instant now);
+    bool blocks_its_peer(const Reader& waiter) const;
+    void refuse_blocking_waiters(Instant now);
     void grant(Reader& reader);
     void expire(Reader& reader);
     void on_timeout(Instant now) override;
@@ -89,6 +103,9 @@ class BodyQueue final : private Timer {
     List<Reader> waiting_;
     List<Reader> reading_;
     std::size_t reserved_ = 0;
+
+    // The bodies of these peers must not wait until the given time.
+    std::map<std::string, Instant, std::less<>> blocked_peers_;
 };
 
 }  // namespace outrider::proxy

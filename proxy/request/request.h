@@ -317,6 +317,10 @@ class Request final : public RefCounted, public Linked, public RequestState {
     // `observe_duplicates`. The route must be one that is observed.
     void begin_observation();
 
+    // Hashes the next bytes of an `observed` request, whose body has `total_bytes` so far. A body that turns
+    // out to be large, and has no key, ends the observation.
+    void observe_body(std::span<const std::string_view> slices, std::uint64_t total_bytes);
+
     // Updates the metrics, and writes the access log and the trace. `client` must be set. Further
     // calls do nothing.
     void count();

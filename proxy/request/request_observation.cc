@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/http1/parser.h"
 #include "config/text/credentials.h"
 #include "filters/claimed_address.h"
 #include "filters/idempotency/content.h"
@@ -27,6 +28,16 @@ std::string_view known_key_header(const http::RequestHead& head) {
         if (!head.value_of(name).empty()) return name;
     }
     return {};
+}
+
+// Returns true for a large body without a key. Hashing it would cost more than forwarding it, because the
+// body could not be spliced. A route with content-based deduplication reads the body anyway.
+bool is_plain_upload(const Request& request, std::uint64_t body_bytes) {
+    if (body_bytes < http::Http1Parser::kSkippableBodyMin) return false;
+    const std::optional<config::IdempotencySettings>& keys = request.route->settings->idempotency;
+    const bool may_have_key = keys && (keys->content() || !keys->key_is_standard_header() ||
+                                       request.head().find(keys->key[0].name) != nullptr);
+    return !may_have_key && known_key_header(request.head()).empty();
 }
 
 // Hashes a header. The name is mixed in byte by byte, so that it can be lowercased without a copy.
@@ -117,8 +128,13 @@ void Request::begin_observation() {
     // idempotency key.
     const bool duplicate_matters = method == http::Method::kPost || method == http::Method::kPatch ||
                                    (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
-    observed = duplicate_matters && !head().upgrade;
+    observed = duplicate_matters && !head().upgrade && !is_plain_upload(*this, head().content_length);
     if (observed) body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
+}
+
+void Request::observe_body(std::span<const std::string_view> slices, std::uint64_t total_bytes) {
+    observed = !is_plain_upload(*this, total_bytes);
+    if (observed) body_hash.add(slices);
 }
 
 bool Request::end_observation() {

@@ -78,7 +78,7 @@ void Exchange::record_upload_progress() {
 void Exchange::on_request_body(std::span<const std::string_view> slices) {
     record_upload_progress();
     if (overrides_ && refuses_form(slices)) return;
-    if (request_->observed) request_->body_hash.add(slices);
+    if (request_->observed) request_->observe_body(slices, client_->request_bytes());
     request_->body.write(slices);
 }
 

@@ -15,7 +15,7 @@
 namespace outrider::proxy {
 
 namespace {
-// Returns how many connections may start with the usual receive window. A client can fill that window of 64
+// Returns how many connections may have the usual receive window. A client can fill that window of 64
 // KiB faster than a worker can evict it. Together, these windows fit into the quarter of the memory limit
 // that the budget leaves free. Few connections are never narrowed, so that a small sidecar stays fast.
 std::int64_t wide_windows_max() {
@@ -268,6 +268,8 @@ ClientConnections::ClientConnections(WorkerContext& worker, Placement& placement
       placement_(placement),
       scratch_(scratch),
       upstream_sockets_(upstream_sockets) {
+    if (const std::int64_t wide = wide_windows_max(); wide != INT64_MAX)
+        loop_.limit_wide_windows(static_cast<std::size_t>(wide) / placement.open.size());
     upstream_sockets.on_opening = [this] { on_descriptor_needed(); };
 }
 

@@ -44,7 +44,7 @@ class SharedPipe : public ::testing::Test {
     SplicePipe::Transfer pass(std::string_view bytes, const LocalPair& sink) {
         const LocalPair source;
         EXPECT_EQ(::write(source.theirs(), bytes.data(), bytes.size()), static_cast<ssize_t>(bytes.size()));
-        return pipe.transfer(source.ours(), sink.ours(), spill);
+        return pipe.transfer(source.ours(), sink.ours(), bytes.size());
     }
 
     // Returns what another connection receives when "public" is passed to it.
@@ -57,12 +57,12 @@ class SharedPipe : public ::testing::Test {
     }
 
     SplicePipe pipe;
-    std::array<char, 4096> spill{};
 };
 
 TEST_F(SharedPipe, AFullSinkLeavesNothingForTheNextConnection) {
     const LocalPair full;
-    while (::write(full.ours(), spill.data(), spill.size()) > 0) {
+    const std::array<char, 4096> filler{};
+    while (::write(full.ours(), filler.data(), filler.size()) > 0) {
     }
     const SplicePipe::Transfer moved = pass("secret", full);
     EXPECT_EQ(moved.taken, 6u);
