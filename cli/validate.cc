@@ -11,6 +11,7 @@
 #include "base/terminal.h"
 #include "base/uv/identity_files.h"
 #include "cli/commands.h"
+#include "cli/upgrade_topics.h"
 #include "config/load.h"
 #include "config/load_control.h"
 #include "config/text/source.h"
@@ -44,13 +45,14 @@ std::vector<std::string> password_file_warnings(const std::vector<config::StoreS
 
 // Checks the file of a sidecar or of a control plane's node, without opening a socket. Prints OK on stdout,
 // or else each error as "file:line:column: key: reason".
-int validate(const std::string& config_path) {
+int validate(const std::string& config_path, bool names_upgrade_steps) {
     const bool is_control = config::is_control_file(config_path);
     bool valid = false;
     std::optional<tls::Files> files;
     Result<void> roots;
     std::vector<std::string> password_files;
     std::vector<config::Diagnostic> diagnostics;
+    std::vector<UpgradeTopic> topics = {{"a control plane", "control"}};
     if (is_control) {
         config::ControlLoadResult loaded = config::load_control_file(config_path);
         valid = loaded.settings.has_value();
@@ -59,6 +61,7 @@ int validate(const std::string& config_path) {
     } else {
         config::LoadResult loaded = config::load_file(config_path);
         valid = loaded.settings.has_value();
+        if (valid) topics = upgrade_topics(*loaded.settings);
         if (valid) roots = proxy::check_roots(loaded.settings->clusters);
         if (valid) password_files = password_file_warnings(loaded.settings->stores);
         if (valid && roots) roots = check_store_roots(loaded.settings->stores);
@@ -80,6 +83,11 @@ int validate(const std::string& config_path) {
     for (const std::string& problem : password_files)
         print_escaped_line(stderr, config_path + ": warning: " + problem);
     std::printf("OK\n");
+
+    if (!names_upgrade_steps) return 0;
+    std::printf("Follow these parts of \"Before you upgrade\" in CHANGELOG.md:\n  Every user\n");
+    for (const UpgradeTopic& topic : topics)
+        print_escaped_line(stdout, "  If you use " + topic.title + " (" + topic.setting + ")");
     return 0;
 }
 
@@ -89,7 +97,10 @@ void add_validate(CLI::App& app, int& code) {
     const auto config_path = std::make_shared<std::string>();
     auto* command = app.add_subcommand("validate", "Validate a configuration file; print OK or all errors");
     command->add_option("-c,--config,file", *config_path, "Configuration file (TOML)")->required();
-    command->callback([=, &code] { code = validate(*config_path); });
+    const auto upgrade = std::make_shared<bool>();
+    command->add_flag("--upgrade", *upgrade,
+                      "Also name the changelog's upgrade steps that apply to the file");
+    command->callback([=, &code] { code = validate(*config_path, *upgrade); });
 }
 
 }  // namespace outrider::cli

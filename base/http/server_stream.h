@@ -206,6 +206,11 @@ class ServerStream {
     // complete, or if the client awaits 100 Continue.
     virtual bool keep_receiving() = 0;
 
+    // If a whole response is written at once while the client still sends its body, the response first waits
+    // for up to `bytes` more of that body, which are discarded. 0 turns this off. Only HTTP/2 needs it:
+    // HAProxy 2.6 loses some early responses, and stalls other streams of their connection.
+    virtual void drain_before_refusal(std::size_t /*bytes*/) {}
+
     // Sends the response's end, while the request's body still reaches the handler. This never calls back.
     // finish() without trailers must follow, unless the client ends the stream first with on_aborted().
     virtual void end_early(std::span<const Field> trailers) = 0;

@@ -188,6 +188,11 @@ void ServerConnection::release(ServerStream& stream) {
     owner_.stream_pool().give(&stream);
 }
 
+void ServerConnection::wake_client_at(Instant time) {
+    next_wake_ = std::min(next_wake_, time);
+    last_wake_ = time;
+}
+
 void ServerConnection::watch(ServerStream::Watched& stream) {
     if (!stream.in_list()) watched_.push_back(stream);
     send_later();
@@ -319,7 +324,11 @@ Instant ServerConnection::check_connection(Instant now) {
         goaway_at_ = Instant::max();
         send_goaway();
     }
-    return std::min(next, goaway_at_);
+    if (now >= next_wake_) {
+        next_wake_ = now < last_wake_ ? last_wake_ : Instant::max();
+        if (open_streams() != 0 && !draining_) send_ping();
+    }
+    return std::min({next, goaway_at_, next_wake_});
 }
 
 // Enforces the minimum read rate on a client that has not read everything from the socket.

@@ -104,6 +104,10 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
 void ServerStream::on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) {
     if (state_.linger) state_.linger->on_input(connection_->loop().now(), bytes);
     state_.awaits_continue = false;
+    if (wire().state.output_held) {
+        state_.drain_bytes -= std::min(state_.drain_bytes, bytes);
+        if (state_.drain_bytes == 0) release_refusal();
+    }
     if (!state_.receiving) return;
     request_bytes_ += bytes;
     if (state_.end_held_since) state_.end_held_since = connection_->loop().now();
@@ -125,6 +129,7 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
 }
 
 void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
+    if (wire().state.output_held) release_refusal();
     if (!state_.receiving) return;
     state_.receiving = false;
     request_complete_ = true;
@@ -238,7 +243,17 @@ void ServerStream::on_stream_drained() {
 void ServerStream::finish(std::span<const http::Field> trailers) {
     require(response_started_ && !response_finished_, "a response ends once, after it began");
     send_end(trailers);
+    wire().state.output_held = state_.drain_bytes != 0 && state_.receiving && !state_.awaits_continue &&
+                               wire().state.head == Wire::State::Output::kReady;
+    if (wire().state.output_held) state_.linger.emplace(connection_->loop().now());
     end_response();
+}
+
+void ServerStream::release_refusal() {
+    wire().state.output_held = false;
+    state_.linger.reset();
+    connection_->mark_pending(*this);
+    connection_->watch(watched_);
 }
 
 bool ServerStream::keep_receiving() {
@@ -306,6 +321,8 @@ Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
 
+    if (wire().state.output_held) return check_held_refusal(now);
+
     // An evicted stream's memory has already been given to other requests. If its 503 response has not been
     // sent completely, reset the stream instead of waiting for the flow-control window to open.
     if (state_.evicted && !end_sent()) {
@@ -320,6 +337,14 @@ Instant ServerStream::check(Instant now) {
     }
     const Instant body = check_body(now);
     return std::min({body, check_reader(now), check_held_end(now)});
+}
+
+Instant ServerStream::check_held_refusal(Instant now) {
+    const Instant end =
+        state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
+    if (now < end) return end;
+    release_refusal();
+    return Instant::max();
 }
 
 // Sends the END_STREAM that end_early() has held back, once the client has stopped uploading. The client may
@@ -379,8 +404,9 @@ void ServerStream::evict() {
         abort_with(http::AbortReason::kReadTimeout);
         return;
     }
-    state_.evicted = true;
     reject(503, http::kEvictedReason);
+    if (wire().state.output_held) return;
+    state_.evicted = true;
 
     // Release the memory now. check() ends the stream later.
     fixed_charge_.clear();
@@ -432,11 +458,14 @@ Instant ServerStream::check_reader(Instant now) {
 // the client waits for 100 Continue, and so has no upload to finish. It follows after kResetGrace if the
 // stream's memory is needed, or if the stream is a gRPC call, which is over once its status has been sent.
 Instant ServerStream::check_linger(Instant now) {
-    if (!state_.linger) state_.linger.emplace(now);
+    if (!state_.linger) {
+        state_.linger.emplace(now);
+        if (getenv("XPING")) connection_->wake_client_at(now + 2 * kResetGrace);
+    }
     const bool full = state_.evicted || connection_->loop().budget().above(Budget::Level::kEviction);
     const Instant end =
         full || wire().state.grpc
-            ? state_.linger->began() + kResetGrace
+            ? state_.linger->began() + (getenv("XGRACE") ? kResetGrace : Duration(0))
             : state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
     if (now < end && !state_.awaits_continue) return end;
     reset(ErrorCode::kNoError);

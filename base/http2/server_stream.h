@@ -56,6 +56,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void write_body(std::span<const std::string_view> slices, bool stable) override;
     void finish(std::span<const http::Field> trailers) override;
     bool keep_receiving() override;
+    void drain_before_refusal(std::size_t bytes) override { state_.drain_bytes = bytes; }
     void end_early(std::span<const http::Field> trailers) override;
     void abort() override;
     void close_after() override;
@@ -80,21 +81,24 @@ class ServerStream final : public http::ServerStream, public Stream {
     template <typename F>
     void call_handler(F&& f);
     void end_response();
+    void release_refusal();
     void reject(int status, const char* reason);
     void abort_with(http::AbortReason reason);
 
     void count_memory(std::size_t output_bytes);
 
-    // This function and the next three are parts of check(), and have the same kind of result.
+    // This function and the next four are parts of check(), and have the same kind of result.
     Instant check_body(Instant now);
 
     Instant check_reader(Instant now);
+    Instant check_held_refusal(Instant now);
     Instant check_held_end(Instant now);
     Instant check_linger(Instant now);
 
     struct State {
         std::uint64_t body_bytes_max = 0;  // 0 = none
         std::size_t field_bytes = 0;       // of head and trailers
+        std::size_t drain_bytes = 0;       // see drain_before_refusal()
         std::uint32_t number = 0;
         Instant output_since{};  // of the oldest unsent bytes
         std::optional<http::AbortReason> aborted;

@@ -260,6 +260,7 @@ std::size_t Session::send_window(Stream& stream) const {
 
 void Session::submit(Stream& stream) {
     Stream::Wire::State& state = stream.wire().state;
+    if (state.output_held) return;
     if (state.blocked && side_ == Side::kServer) {
         // Interleave large responses. By default, nghttp2 prefers the oldest stream and starves the others.
         const nghttp2_extpri in_turns{.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};

@@ -76,8 +76,9 @@ class Stream : public Linked {
             bool end_ready = false;
             bool end_sent = false;
 
-            bool aborting = false;  // see send_abort()
-            bool deferred = false;  // nghttp2 awaits more body
+            bool output_held = false;  // ready output is not submitted
+            bool aborting = false;     // see send_abort()
+            bool deferred = false;     // nghttp2 awaits more body
             bool blocked = false;
             bool window_held = false;
             bool grpc = false;  // a gRPC call

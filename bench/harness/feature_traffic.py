@@ -180,7 +180,8 @@ def key_rows() -> Iterator[Row]:
         lookup = ', lookup = { path = "/orders/{json:/id}", match = { "/id" = "{json:/id}" } }'
         order = http1("/orders", "--key", "unique", body=compact(document(SIZES[label], id=KEY)), clients=8,
                       slowness=12)
-        yield Row(f"New key with a lookup, {label}", under(keyed(STORES["memory"], lookup, orders, 'match.path = "/orders"'), order),
+        yield Row(f"New key with a lookup, {label}",
+                  under(keyed(STORES["memory"], lookup, orders, 'match.path = "/orders"'), order),
                   baselines={"no lookup": under(keyed(STORES["memory"], wire=orders), order)})
 
 

@@ -92,11 +92,13 @@ bool WholeBody::make_room() {
         return true;
     }
     request_->waits_for = WaitsFor::kMemory;
+    request_->body.drain_before_refusal(bytes + 1);
     request_->body.read_disable();
     return false;
 }
 
 void WholeBody::on_reserved() {
+    request_->body.drain_before_refusal(0);
     request_->body.set_capacity(request_->body_reservation.bytes);
     request_->last_received = request_->loop().now();
     read();

@@ -76,6 +76,11 @@ class RequestBody {
     // Returns null once the client's stream has closed.
     const http::ServerStream* client() const { return state_.client; }
 
+    // See http::ServerStream::drain_before_refusal().
+    void drain_before_refusal(std::size_t bytes) {
+        if (state_.client != nullptr) state_.client->drain_before_refusal(bytes);
+    }
+
     // Passes bytes from the client to the reader, or buffers them while there is no reader.
     void write(std::span<const std::string_view> slices);
 

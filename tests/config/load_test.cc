@@ -339,15 +339,14 @@ TEST(WriteRoute, AsterisksInAValueAreNoHiddenSecret) {
     EXPECT_FALSE(write_route(route, /*defaults=*/{}, /*extra_lines=*/{}).hides_secrets);
 }
 
-// Comparing every header of every route with those of all earlier routes would take half a minute.
+// No single header tells these routes apart, so the index leaves each of them half of the others to compare.
 TEST(ConfigLoadAtScale, TheSearchForShadowedRoutesIsBounded) {
-    std::string headers;
-    for (int i = 0; i < 13; ++i)
-        headers += "X-A" + std::to_string(i) + "=\"1\",";
     std::string text = smallest_file();
     for (int i = 0; i < 9'990; ++i) {
-        text += "[[route]]\nlistener=\"in\"\ncluster=\"app\"\nmatch={path=\"/a\",headers={" + headers +
-                "X-B=\"" + std::to_string(i) + "\"}}\n";
+        text += "[[route]]\nlistener=\"in\"\ncluster=\"app\"\nmatch={path=\"/a\",headers={";
+        for (int bit = 0; bit < 14; ++bit)
+            text += fmt::format("{}X-{}=\"{}\"", bit == 0 ? "" : ",", bit, i >> bit & 1);
+        text += "}}\n";
     }
     text.insert(text.find("[[route]]"), "[[listener]]\nname=\"out\"\nlisten=\"127.0.0.1:1\"\n");
     text.replace(text.find("listener = \"in\""), 15, "listener = \"out\"");  // so it shadows nothing

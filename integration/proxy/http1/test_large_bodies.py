@@ -40,7 +40,7 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
         exchange.reply(body=returned)
 
     with app(script=script) as upstream, \
-            proxy_for(upstream, observe_duplicates=method != "POST") as sidecar, sidecar.client() as client:
+            proxy_for(upstream, observe_duplicates=True) as sidecar, sidecar.client() as client:
         before = copied_bytes(sidecar)
         for _ in range(2):
             assert ask(client, method=method, body=sent).body == returned
@@ -52,13 +52,25 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
             (len(sent or b""), len(returned))}
 
 
-def test_uploads_that_differ_in_their_last_byte_are_no_duplicates():
+@pytest.mark.parametrize("framing", ["length", "chunked"])
+@pytest.mark.parametrize("size, fields, reported", [
+    (256 * 1024 - 1, [], "forwarded"), (256 * 1024, [], None),
+                                                    (len(BODY), [("Idempotency-Key", "k")], "forwarded")])
+def test_an_upload_is_observed_up_to_its_last_byte_unless_it_is_large_and_has_no_key(framing, size, fields,
+                                                                                     reported):
     with app() as upstream, proxy_for(upstream, observe_duplicates=True) as sidecar, \
             sidecar.client() as client:
-        for body in BODY[:-1] + b"a", BODY[:-1] + b"b", BODY[:-1] + b"a":
-            assert ask(client, method="POST", body=body).body == body
+        for last in b"a", b"b", b"a":
+            body = BODY[:size - 1] + last
+            keyed = [(name, value + last.decode()) for name, value in fields]
+            if framing == "length":
+                client.send(request_bytes(method="POST", fields=keyed, body=body))
+            else:
+                client.send(request_bytes(method="POST", fields=[*keyed, ("Transfer-Encoding", "chunked")])
+                            + chunked(body))
+            assert client.response().body == body
         wait_until(lambda: len(sidecar.access_lines()) == 3)
-        assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, "forwarded"]
+        assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, reported]
 
 
 def test_clients_get_only_their_own_bytes_while_others_stall_and_reset():

@@ -14,7 +14,7 @@ import jsonschema
 import pytest
 
 from harness import clock, free_port
-from harness.built import PROGRAM
+from harness.built import PROGRAM, SOURCE
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
@@ -106,6 +106,30 @@ def test_a_file_of_the_other_kind_names_the_other_command(written, tmp_path):
 def test_validate_says_ok(written):
     result = run("validate", "-c", written.config)
     assert (result.returncode, result.stdout, result.stderr) == (0, "OK\n", "")
+
+
+def test_validate_names_the_upgrade_steps_that_a_file_shows(written):
+    def named():
+        result = run("validate", "--upgrade", written.config)
+        assert result.returncode == 0, result.stdout
+        return re.findall(r"(?m)^  If you use (.*) \((.*)\)$", result.stdout)
+
+    assert named() == []
+    written.write(written.text().replace("[[route]]", "[[route]]\nmatch.path = '/x'")
+                  + route("form", match={"path": "/form"}, cluster="app",
+                          idempotency={"store": "db", "mode": "content", "cookies": ["id"]})
+                  + route("slow", match={"path": "/slow"}, cluster="app")
+                  + route("rest", cluster="app", idempotency={"store": "db", "previous_store": "old"})
+                  + cluster("app", 1) + '[store.db]\nurl = "postgresql://db/shop"\n'
+                  + '[store.old]\nurl = "redis://db"\npassword_file = "/absent"\n'
+                  + '[control]\nendpoints = ["127.0.0.1:1"]\n[trace]\nendpoint = "127.0.0.1:1"\n[tls]\nca = "/absent"\n'
+                  + '[leadership.group]\nbackend = "control"\n')
+    assert {("PostgreSQL", "store db"), ("routes that inherit keys", "route slow")} <= set(named())
+
+    # The changelog's other groups concern things that no config file shows.
+    newest = (SOURCE / "CHANGELOG.md").read_text().split("\n## ")[1].replace("`", "")
+    groups = re.findall(r"(?m)^\*\*If you use (.*)\*\*$", newest)
+    assert [title for title, _ in named()] + ["outrider keys", "outrider inject"] == groups
 
 
 def test_validate_prints_every_error_and_no_ok(written):

@@ -258,6 +258,39 @@ def test_silent_body_gets_ten_seconds_under_contention_and_waits_end_at_thirty(l
 
 
 @pytest.mark.needs("namespaces")
+def test_bodies_that_block_the_others_of_their_http2_peer_are_refused_and_can_be_retried(limited, stack):
+    def begin(number):
+        return front.request("/pay", "POST",
+                             [("idempotency-key", f"k{number}"), ("content-length", str(MIB))],
+                             end=False)
+
+    front = stack.enter_context(FrameClient(limited.port))
+    with clock.stopped():
+        streams = [begin(number) for number in range(6)]
+        front.barrier()
+        other = stack.enter_context(limited.client())
+        other.send(post_bytes("other", body=None, fields=[("Content-Length", MIB)]))
+        wait_until(lambda: limited.json("/requests")["count"] == 7)
+        clock.advance(0.9)
+        front.barrier()
+        assert not any(front.streams[one].over for one in streams), "waiting is harmless while nothing stalls"
+        clock.advance(0.5)
+        refused = front.response(streams[-1])
+        assert refused.status == 503 and b"retry-after" in refused.heads[0]
+        again = begin(6)
+        front.barrier()
+        clock.advance(0.01)
+        assert front.response(again).status == 503
+        assert not is_closed(other.sock) and not listed(limited)
+    for one in streams:
+        front.upload(one, bytes(MIB))
+    assert front.response(streams[0]).status == other.request(bytes(MIB), b"POST").status == 200
+    retry = begin(5)
+    front.upload(retry, bytes(MIB))
+    assert front.response(retry).status == 200
+
+
+@pytest.mark.needs("namespaces")
 def test_body_is_kept_under_contention_if_64_kib_arrive_in_ten_seconds(limited, stack):
     step = 64 * 1024
     with clock.stopped():

@@ -44,12 +44,12 @@ def peer_buffer(sock):
     return size
 
 
-def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127.0.0.1")):
+def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127.0.0.1"), size=4 * MIB):
     """Returns the sizes of the sidecar's receive buffers for a client and for an upstream.
 
     `place` moves this thread to node 1, which has the sidecar, or to node 2, which has its peers.
     """
-    body = bytes(4 * MIB)
+    body = bytes(size)
     with contextlib.ExitStack() as stack:
         place(2)
         upstream = stack.enter_context(
@@ -68,7 +68,12 @@ def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127
 
 
 def test_the_buffers_of_near_peers_are_fixed():
-    assert buffers_after_transfer() == [CLIENT_BUFFER, UPSTREAM_BUFFER]
+    assert buffers_after_transfer(size=250_000) == [CLIENT_BUFFER, UPSTREAM_BUFFER]
+
+
+def test_a_large_body_borrows_larger_buffers():
+    require_narrow_windows()
+    assert min(buffers_after_transfer()) >= 2 * MIB
 
 
 def send_window(sock):
@@ -153,13 +158,13 @@ def test_a_download_takes_the_large_buffer_of_one_idle_connection(keeps_connecti
     def download():
         sizes.clear()
         with contextlib.nullcontext(busy) if keeps_connection else sidecar.client() as client:
-            assert len(client.request(request_bytes("/file")).body) == MIB
+            assert len(client.request(request_bytes("/file")).body) == 200_000
         return sizes[0]
 
     def script(exchange):
         if exchange.request.target == b"/file":
             sizes.append(peer_buffer(exchange.connection.sock))
-        exchange.reply(body=bytes(MIB if exchange.request.target == b"/file" else 2))
+        exchange.reply(body=bytes(200_000 if exchange.request.target == b"/file" else 2))
 
     sizes = []
     with app(script=script) as upstream, contextlib.ExitStack() as stack:
@@ -173,6 +178,26 @@ def test_a_download_takes_the_large_buffer_of_one_idle_connection(keeps_connecti
         assert buffers_of(f"dport = {upstream.port}").count(UPSTREAM_BUFFER) <= 32
         assert sum(one.closed_by_proxy.is_set() for one in upstream.connections[:40]) == 1
         assert {client.request(request_bytes()).status for client in idle} == {200}
+
+
+@pytest.mark.needs("namespaces")
+def test_a_connection_with_a_small_buffer_borrows_a_large_one_for_its_first_download():
+    def script(exchange):
+        exchange.reply(body=bytes(4 * MIB if exchange.request.target == b"/file" else 2))
+
+    require_narrow_windows()
+    with app(script=script) as upstream, contextlib.ExitStack() as stack:
+        sidecar = Sidecar(route(cluster="app") + cluster("app", upstream.port, idle_timeout="10m"))
+        sidecar.prefix = memory_limit(sidecar.directory, 64)
+        stack.enter_context(sidecar)
+        clients = [stack.enter_context(sidecar.client()) for _ in range(40)]
+        assert {client.request(request_bytes()).status for client in clients} == {200}
+        for client in clients[-3:]:
+            assert len(client.request(request_bytes("/file")).body) == 4 * MIB
+        lent = [size for size in buffers_of(f"dport = {upstream.port}") if size > UPSTREAM_BUFFER]
+        assert lent and sum(lent) <= 48 * MIB / 8, "an eighth of the budget"
+        assert send_window(upstream.connections[-3].sock) > 65535, "the handshake has not limited the window"
+        assert len(upstream.connections) == 40
 
 
 def require_narrow_windows():
@@ -229,8 +254,8 @@ def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_read
                     client.send(request_bytes(fields=[("Cookie", "a" * 31_000)]))
                 assert overload.memory_of(sidecar, upstream) - before < len(late) * 16_000
             assert {client.response().status for client in late} == {200}
-            assert uploader.request(request_bytes(method="POST", body=body)).body == body
-            assert peer_buffer(uploader.sock) == CLIENT_BUFFER
+            wait_until(lambda: uploader.request(request_bytes(method="POST", body=body)).body == body
+                       and peer_buffer(uploader.sock) >= CLIENT_BUFFER, what="the window of an idle client")
             assert not any(is_closed(client.sock) for client in early[:10])
 
             front_proxy = crowd.enter_context(FrameClient(sidecar.port))
@@ -245,6 +270,26 @@ def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_read
                 return send_window(client.sock)
 
         wait_until(lambda: first_window() > 30_000, what="the usual window after the crowd has left")
+
+
+@pytest.mark.needs("namespaces")
+def test_a_wide_window_passes_from_the_longest_idle_client_to_one_that_needs_it():
+    require_narrow_windows()
+    large = request_bytes(fields=[("Cookie", "a" * 8000)])
+    with app() as upstream, contextlib.ExitStack() as stack:
+        sidecar = Sidecar(route(cluster="app") + cluster("app", upstream.port, reuse="always"), workers=1,
+                          inbound={"header_timeout": "10m"})
+        sidecar.prefix = memory_limit(sidecar.directory, 256)
+        stack.enter_context(sidecar)
+        used, idle, *others = [stack.enter_context(sidecar.client()) for _ in range(1024)]
+        assert others[-1].request(request_bytes()).status == 200
+        late = [stack.enter_context(sidecar.client()) for _ in range(50)]
+        for client in late:
+            wait_until(lambda: used.request(large).status == client.request(large).status == 200
+                       and peer_buffer(client.sock) > 8192)
+        assert peer_buffer(used.sock) >= CLIENT_BUFFER and peer_buffer(idle.sock) == 8192
+        assert sum(size > 8192 for size in buffers_of(f"sport = {sidecar.port}")) == 1024
+        assert idle.request(request_bytes(method="POST", body=bytes(MIB))).status == 200
 
 
 @pytest.mark.needs("namespaces")

@@ -2,6 +2,10 @@
 #include <array>
 #include <csignal>
 
+#include <netinet/tcp.h>
+
+#include "base/uv/acceptor.h"
+#include "base/uv/socket_option.h"
 #include "base/uv/splice_pipe.h"
 #include "tests/base/uv/loop_fixture.h"
 
@@ -171,6 +175,65 @@ TEST_F(Splice, APausedReceiverGetsEveryByteInOrderAndOnlyOneReadIsQueued) {
     EXPECT_GT(in.spliced, 0u);
     EXPECT_EQ(out.bytes_written(), body.size());
     EXPECT_LE(out.queued_max, TcpStream::kLargeRead);
+}
+
+// Both streams have nearby peers, so they can get loans.
+class Loans : public Splice {
+  protected:
+    void SetUp() override {
+        Splice::SetUp();
+        in.fix_receive_buffer_if_near();
+        out.fix_receive_buffer_if_near();
+        // On a busy machine, even a handshake on loopback can seem distant.
+        const auto is_fixed = [](const Stream& one) {
+            return get_option(one.fd(), SOL_SOCKET, SO_BUF_LOCK) != 0;
+        };
+        if (!is_fixed(in) || !is_fixed(out)) GTEST_SKIP() << "the buffers are not fixed";
+    }
+
+    void pass(const std::string& bytes) {
+        sender.send(bytes);
+        ASSERT_TRUE(run.until([&] { return receiver.received().size() == bytes.size(); }));
+        EXPECT_TRUE(receiver.take() == bytes);
+    }
+    int receive_buffer() const { return get_option(in.fd(), SOL_SOCKET, SO_RCVBUF); }
+    int unsent_max() const { return get_option(out.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT); }
+    Budget& budget() { return run.loop().budget(); }
+    std::size_t eighth() { return static_cast<std::size_t>(budget().bytes_max()) / 8; }
+
+    const std::string body = numbered(1'000'000);
+};
+
+TEST_F(Loans, SmallPiecesAfterAFastStartStillArrive) {
+    in.offered = 3 * body.size();
+    pass(body);
+    EXPECT_GE(receive_buffer(), 2 << 20);
+    for (int i = 0; i < 4; ++i)
+        pass("piece");
+    EXPECT_EQ(get_option(in.fd(), SOL_SOCKET, SO_RCVLOWAT), 1) << "a slow sender is not kept waiting";
+}
+
+TEST_F(Loans, TheNextMessageIsNotKeptWaitingAndTheBufferDoesNotShrink) {
+    in.offered = body.size();
+    pass(body);
+    EXPECT_EQ(get_option(in.fd(), SOL_SOCKET, SO_RCVLOWAT), 1);
+    ASSERT_TRUE(run.until([&] { return unsent_max() == kUnsentMax; }));
+    EXPECT_GE(receive_buffer(), 2 << 20);
+    EXPECT_FALSE(budget().may_lend(eighth()));
+    run.in_event([&] { in.close(); });
+    EXPECT_TRUE(budget().may_lend(eighth()));
+}
+
+TEST_F(Loans, TheyShareAnEighthOfTheBudget) {
+    LoanCharge others;
+    others.set(budget(), eighth() - (1 << 20));
+    const int usual = receive_buffer();
+    in.offered = 2 * body.size();
+    pass(body);
+    EXPECT_EQ(receive_buffer(), usual);
+    others.clear();
+    pass(body);
+    EXPECT_GT(receive_buffer(), usual);
 }
 
 TEST_F(Splice, DeferredOutputLeavesFirst) {

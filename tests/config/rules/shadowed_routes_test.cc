@@ -3,6 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "base/random.h"
 #include "tests/config/config_helpers.h"
 
 namespace outrider::config::hidden_test {
@@ -34,6 +35,56 @@ MatchSettings methods(std::vector<std::string> m) {
 }
 MatchSettings headers(std::vector<HeaderMatch> h) {
     return with(&MatchSettings::headers, std::move(h));
+}
+
+MatchSettings random_match(Random& random) {
+    const auto one_of = [&](std::initializer_list<const char*> texts) {
+        return texts.begin()[random.below(texts.size())];
+    };
+    MatchSettings match = host(one_of({"", "", "", "a.x", "*.x", "*.a.x", "b.a.x"}));
+    (random.below(3) == 0 ? match.path : match.path_prefix) =
+        one_of({"", "/", "/a", "/a", "/a", "/a/", "/a/b", "/a/{id}", "/{x}/b", "/A"});
+    for (const char* name : {"X-A", "x-b"}) {
+        if (random.below(20) != 0) match.headers.push_back({name, std::to_string(random.below(6))});
+    }
+    return match;
+}
+
+TEST(ShadowSearch, AgreesWithComparingAllRoutes) {
+    int shadowed = 0;
+    for (std::uint64_t seed = 0; seed < 10; ++seed) {
+        Random random(seed);
+        std::vector<MatchSettings> routes(150);
+        ShadowSearch search;
+        std::size_t work = 0;
+        for (auto route = routes.begin(); route != routes.end(); ++route) {
+            *route = random_match(random);
+            const auto first =
+                std::find_if(routes.begin(), route, [&](const auto& one) { return shadows(one, *route); });
+            shadowed += first != route ? 1 : 0;
+            ASSERT_EQ(search.first_shadowing(*route, work).value_or(route - routes.begin()),
+                      first - routes.begin());
+            search.add(*route);
+        }
+    }
+    EXPECT_GT(shadowed, 150);
+    EXPECT_LT(shadowed, 1350);
+}
+
+TEST(ShadowSearch, ComparesEachRouteWithFewOthers) {
+    std::vector<MatchSettings> routes;
+    for (int i = 0; i < 1000; ++i) {
+        const std::string n = std::to_string(i);
+        routes.insert(routes.end(),
+                      {prefix("/api/" + n), host("h" + n + ".example"), headers({{"X-Tenant", n}})});
+    }
+    ShadowSearch search;
+    std::size_t work = 0;
+    for (const MatchSettings& route : routes) {
+        EXPECT_EQ(search.first_shadowing(route, work), std::nullopt);
+        search.add(route);
+    }
+    EXPECT_LT(work, 30 * routes.size());
 }
 
 TEST(PathsWithIds, IdCoversAnySegmentAndIsCoveredOnlyByAnId) {

@@ -97,6 +97,14 @@ TEST(Routing, TheIndexAgreesWithASearchOfAllRoutes) {
         listener.paths = PathHandling::kUnambiguous;
         for (config::RouteSettings& route : routes) {
             route.match = random_match(random);
+            // The index looks at headers only where many routes have the same host and path.
+            if (seed % 4 == 0 && random.below(4) != 0) {
+                route.match = {.host = "",
+                               .path = "",
+                               .path_prefix = "/a",
+                               .methods = route.match.methods,
+                               .headers = {{"tenant", std::to_string(random.below(20))}}};
+            }
             listener.routes.emplace_back().settings = &route;
         }
         index_routes(listener);
