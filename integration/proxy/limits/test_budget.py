@@ -16,7 +16,8 @@ from harness.monitoring.exposition import scrape
 from harness.protocols import frames as f, grpc_peers
 from harness.protocols.frames import FrameClient
 from harness.protocols.http2_upstream import Http2Upstream
-from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
+from harness.sidecar import (Sidecar, app, cluster, is_closed, is_readable, is_sanitized, request_bytes,
+                             route, wait_until)
 from harness.traffic.resilience import Gate, echo
 from harness.traffic.resources import MIB, memory_limit, open_files, peak_memory, raise_open_files
 
@@ -111,6 +112,81 @@ def test_light_connections_have_a_reserve_beside_a_flood_but_cannot_fill_the_bud
         assert open_streams(client, 25, "/wait")[-1].reset == f.REFUSED_STREAM
     assert sidecar.get().status == 200
     assert_all_is_released(sidecar, clients)
+
+
+@pytest.mark.needs("namespaces")
+def test_a_full_budget_refuses_new_requests_and_stores_or_replays_only_small_responses(stack, tmp_path):
+    arrived, waiting, gate = [], [], threading.Event()
+
+    def script(exchange):
+        arrived.append(exchange.read_body())
+        if exchange.request.target == b"/held":
+            gate.wait(DEADLINE)
+        exchange.reply(body=bytes(int(exchange.request.body)))
+
+    def fill(until, cookie_bytes):
+        """Adds requests that cannot be evicted."""
+        for _ in range(300):
+            waiting.append(stack.enter_context(sidecar.client()))
+            waiting[-1].send(request_bytes("/wait", fields=[("Cookie", "a" * cookie_bytes)]))
+            wait_until(lambda: is_readable(waiting[-1].sock)
+                       or sidecar.json("/server_info")["in_flight"] == len(waiting) + len(held))
+            if until():
+                return
+        pytest.fail("the budget never filled")
+
+    def send(size, target="/pay"):
+        """Asks for a response of this size, under a key of its own."""
+        return post(sidecar, f"{target}-{size}", target, b"%d" % size)
+
+    upstream = stack.enter_context(app(script=script))
+    stack.callback(gate.set)
+    body = (route("wait", match={"path": "/wait"}, cluster="app", timeout="10m", fault={"delay": "5m"})
+            + route(cluster="app", idempotency={"store": "keys"})
+            + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n')
+    sidecar = stack.enter_context(Sidecar(body, prefix=memory_limit(tmp_path, 8), drain={"timeout": "100ms"}))
+    small, _ = send(7_000), send(9_000)
+    held = {size: stack.enter_context(sidecar.client()) for size in (60_000, 70_000)}
+    for size, client in held.items():
+        client.send(post_bytes(f"/held-{size}", "/held", b"%d" % size))
+    wait_until(lambda: len(arrived) == 4)
+
+    fill(lambda: metric(sidecar, "memory_budget_used_bytes") > 0.9 * 6 * MIB, 30_000)
+    assert_replay(send(7_000), small)
+    refusal = send(9_000)
+    assert refusal.status == 409 and refusal.one("retry-after") and b"enough memory" in refusal.body
+
+    fill(lambda: is_readable(waiting[-1].sock), 1)
+    assert send(1).status == 503
+    gate.set()
+    assert [len(client.response().body) for client in held.values()] == list(held)
+    for client in waiting:
+        client.close()
+    wait_until(lambda: metric(sidecar, "memory_budget_used_bytes") < MIB)
+    assert send(9_000).one("idempotent-replayed") and send(60_000, "/held").one("idempotent-replayed")
+    problem_of(send(70_000, "/held"), 409, "done")
+    first = send(1)
+    assert first.status == 200 and not first.one("idempotent-replayed")
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("seconds, closed", [(0.9, False), (1.1, True)])
+def test_an_http2_connection_with_requests_is_evicted_only_if_it_is_stuck_for_a_second(start, stack, tmp_path,
+                                                                                       seconds, closed):
+    sidecar = start(prefix=memory_limit(tmp_path, 5), inbound={"header_timeout": "10m"})
+    with clock.stopped():
+        stuck = stack.enter_context(FrameClient(sidecar.port))
+        open_streams(stuck, 1, "/wait")
+        block = f.block(f.head("/", "GET", [(f"x-{n}", "a" * 1000) for n in range(15)]))
+        stuck.send(f.frame(f.HEADERS, stuck.new_id(), block))
+        clock.settle()
+        clock.advance(seconds)
+        for _ in range(25):
+            for _ in range(10):
+                stack.enter_context(sidecar.client()).send(b"GET / HTTP/1.1\r\nCookie: " + b"a" * 10_000)
+            clock.settle()
+        assert metric(sidecar, "stalled_requests_evicted_total") > 0
+        assert is_closed(stuck.sock) == closed
 
 
 @pytest.mark.needs("namespaces")
@@ -443,6 +519,23 @@ def test_at_max_connections_stalled_calls_are_evicted_and_waiting_requests_stay(
     multiplexed.end()
     assert metric(sidecar, "stalled_requests_evicted_total") == 6
     assert mixed.get().status == 200 and not is_closed(waiting.sock)
+
+
+@pytest.mark.slow
+def test_an_upload_is_stalled_after_three_seconds(start, stack):
+    def status_of_a_new_client():
+        with sidecar.client() as client:
+            return client.request(request_bytes()).status
+
+    sidecar = start(runtime={"max_connections": 1})
+    with clock.stopped():
+        stalled = stack.enter_context(sidecar.client())
+        stalled.send(request_bytes("/silent", method="POST", fields=[("Content-Length", 1)]))
+        wait_until(lambda: metric(sidecar, "memory_budget_sockets") == 1)
+        clock.advance(2.9)
+        assert status_of_a_new_client() == 503
+        clock.advance(0.2)
+        assert status_of_a_new_client() == 200
 
 
 def test_an_upload_that_waits_for_a_slow_service_is_not_stalled(start, stack):

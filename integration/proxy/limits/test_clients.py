@@ -236,9 +236,12 @@ def test_memory_is_released_after_a_burst():
             client.send(request_bytes())
         wait_until(lambda: memory() - before > 20e6, 20, "memory for answers that nobody reads")
         most = memory()
-        for client in clients:
-            client.close()
-        wait_until(lambda: memory() - before < (most - before) / 2, 20, "its return")
+        with clock.stopped():
+            for client in clients:
+                client.close()
+            wait_until(lambda: scrape(sidecar).value("outrider_memory_budget_used_bytes") < 1e6)
+            clock.advance(10.01)
+            wait_until(lambda: memory() - before < (most - before) / 2, what="its return within ten seconds")
 
 
 # ---- slow clients ------------------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 """Idle client connections stay open longer than a load balancer's idle timeout, but are closed to make room
 for active requests."""
 import contextlib
+import re
 
 import pytest
 
@@ -136,6 +137,37 @@ def test_idle_connections_give_their_file_descriptors_to_a_burst(stack, workers,
 
     # 250 busy and about 90 idle upstream connections leave descriptors for about 430 clients.
     assert sidecar.json("/server_info")["connections"] > 400
+
+
+@pytest.mark.slow
+def test_idle_connections_close_once_upstreams_use_two_thirds_of_the_free_descriptors(stack):
+    sidecar = start(stack, gate := Gate(), prefix=open_files(400))
+    stack.callback(gate.open)
+    with clock.stopped():
+        idle_clients(stack, sidecar, 100)
+        clock.advance(2)
+        balancer = stack.enter_context(FrameClient(sidecar.port))
+        for count in range(1, 200):
+            balancer.request("/")
+            wait_until(lambda: gate.waiting == count)
+            if idle_evictions(sidecar):
+                break
+
+    # The sidecar allows four clients for every five descriptors that it does not keep for itself.
+    descriptors = int(re.search(r"allows (\d+) client", sidecar.log(None))[1]) * 5 / 4
+    assert gate.waiting == pytest.approx((descriptors - 101) * 2 / 3, abs=2)
+
+
+@pytest.mark.slow
+def test_early_closes_are_logged_once_a_minute(stack):
+    sidecar = start(stack, runtime={"max_connections": 1})
+    with clock.stopped():
+        idle_clients(stack, sidecar, 1)
+        for seconds, lines in (1, 1), (59, 1), (1.1, 2):
+            clock.advance(seconds)
+            idle_clients(stack, sidecar, 1)
+            clock.settle()
+            wait_until(lambda: sidecar.log(None).count("closing idle client connections") == lines)
 
 
 def test_idle_connections_do_not_cause_refused_http2_streams(stack):
