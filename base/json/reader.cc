@@ -58,7 +58,9 @@ std::unique_ptr<JsonReader::Buffers>& JsonReader::spare() {
 JsonReader::JsonReader(std::size_t depth_max) : buffers_(std::move(spare())) {
     if (!buffers_) buffers_ = std::make_unique<Buffers>();
     dom::parser& parser = buffers_->parser;
-    const auto code = parser.allocate(std::max(parser.capacity(), dom::MINIMAL_DOCUMENT_CAPACITY), depth_max);
+    // simdjson counts the document itself as a level.
+    const auto code =
+        parser.allocate(std::max(parser.capacity(), dom::MINIMAL_DOCUMENT_CAPACITY), depth_max + 1);
     require(code == simdjson::SUCCESS, "cannot allocate the JSON parser");
 }
 

@@ -76,12 +76,29 @@ TEST_F(TwoWorkersBudget, UpstreamSocketsShareTheDescriptorLimitWithClients) {
     EXPECT_TRUE(second.admits_parallel_request());
 }
 
+TEST_F(TwoWorkersBudget, ParallelRequestsEndAt13SixteenthsOfTheDescriptorsOr7EighthsOfTheMemory) {
+    shared.sockets_max = 1000;
+    shared.client_connections = 840;
+    first.add_sockets(130);
+    EXPECT_TRUE(first.admits_parallel_request(14'000));
+    EXPECT_FALSE(first.admits_parallel_request(14'001));
+    first.add_sockets(1);
+    EXPECT_FALSE(first.admits_parallel_request());
+}
+
 TEST_F(TwoWorkersBudget, AShortageReachesAllWorkersAndExpires) {
     const Instant now{1h};
     EXPECT_FALSE(second.in_shortage(now));
     first.record_shortage(now);
     EXPECT_TRUE(second.in_shortage(now + 5s));
     EXPECT_FALSE(second.in_shortage(now + 6s));
+}
+
+// The loop of a control-plane node has such a budget.
+TEST(LoneBudget, RefusesParallelRequestsNear512MiB) {
+    const Budget budget;
+    EXPECT_TRUE(budget.admits_parallel_request(448 << 20));
+    EXPECT_FALSE(budget.admits_parallel_request((448 << 20) + 1));
 }
 
 }  // namespace

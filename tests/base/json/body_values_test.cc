@@ -2,9 +2,12 @@
 
 #include <string>
 #include <string_view>
+#include <thread>
 
 #include <gtest/gtest.h>
+#include <malloc.h>
 
+#include "base/json/reader.h"
 #include "tests/base/resource_cap.h"
 
 namespace outrider::body_values_test {
@@ -69,13 +72,25 @@ TEST(BodyValues, OnlyAStringOrANumberInValidJsonIsAValue) {
 
 TEST(BodyValues, DepthIsBounded) {
     const auto nested = [](std::size_t depth) {
-        return R"({"id": 1, "a": )" + std::string(depth, '[') + std::string(depth, ']') + "}";
+        return R"({"id": 1, "a": )" + std::string(depth - 1, '[') + "0" + std::string(depth - 1, ']') + "}";
     };
     const ResourceCap cap(16);
-    EXPECT_EQ(at("/id", {nested(1022)}), found("1"));
+    EXPECT_EQ(at("/id", {nested(1024)}), found("1"));
     EXPECT_EQ(at("/id", {nested(1025)}).kind, kUnreadable);
     EXPECT_EQ(at("/id", {nested(100'000)}).text,
               "cannot be read, because the body is not JSON (it is nested too deeply)");
+}
+
+TEST(BodyValues, AThreadKeepsAtMost2MiBForParsing) {
+    const auto allocated = [] { return ::mallinfo2().uordblks + ::mallinfo2().hblkhd; };
+    // A new thread has no buffers from earlier tests.
+    std::thread([&] {
+        const std::size_t before = allocated();
+        for (const std::size_t size : {JsonReader::kKeptTextMax, 2 * JsonReader::kKeptTextMax}) {
+            EXPECT_EQ(at("/0", {"[" + repeated("1,", size / 2 - 2) + "1]"}), found("1"));
+            EXPECT_LE(allocated(), before + (2 << 20)) << size;
+        }
+    }).join();
 }
 
 TEST(BodyValues, AFormHoldsItsJsonInTheFieldPayload) {

@@ -8,8 +8,10 @@ namespace outrider::api::limits_test {
 namespace {
 
 using namespace std::string_view_literals;
+using testing::AllOf;
 using testing::HasSubstr;
 
+constexpr const char* kInvalidArgument = R"("code":3)";
 constexpr const char* kTooLarge = "etcdserver: request is too large";
 
 // Returns the body of the refusal, or "parsed".
@@ -81,6 +83,38 @@ TEST(RequestLimits, JsonAtTheLimitIsParsedInBoundedMemory) {
     const ResourceCap cap(96);
     EXPECT_EQ(json_outcome(Call::kTxn, operations(kRequestItemsMax)), "parsed");
     EXPECT_THAT(json_outcome(Call::kTxn, operations(kRequestItemsMax + 1)), HasSubstr(kTooLarge));
+}
+
+TEST(RequestLimits, ARequestMayHave4MiBAsSent) {
+    constexpr std::size_t kBytes = 4 << 20;
+    const std::string json = R"({"key":"YQ=="})";
+    EXPECT_EQ(json_outcome(Call::kPut, json + std::string(kBytes - json.size(), ' ')), "parsed");
+    EXPECT_THAT(json_outcome(Call::kPut, json + std::string(kBytes - json.size() + 1, ' ')),
+                AllOf(HasSubstr("size limit"), HasSubstr(kInvalidArgument)));
+
+    // The field's tag and length take five bytes.
+    EXPECT_EQ(grpc_outcome(Call::kPut, field('\x12', std::string(kBytes - 5, 'v'))), "parsed");
+    EXPECT_THAT(grpc_outcome(Call::kPut, field('\x12', std::string(kBytes - 4, 'v'))),
+                AllOf(HasSubstr("size limit"), HasSubstr(kInvalidArgument)));
+}
+
+TEST(RequestLimits, ARequestMayBeNested64LevelsDeep) {
+    const auto json = [](std::size_t depth) {
+        return repeated(R"({"unknown":)", depth) + "0" + std::string(depth, '}');
+    };
+    EXPECT_EQ(json_outcome(Call::kPut, json(64)), "parsed");
+    EXPECT_THAT(json_outcome(Call::kPut, json(65)),
+                AllOf(HasSubstr("too deep"), HasSubstr(kInvalidArgument)));
+
+    // Transactions and their operations alternate.
+    const auto grpc = [](std::size_t depth) {
+        std::string message;
+        for (; depth > 0; --depth)
+            message = field(depth % 2 == 1 ? '\x12' : '\x22', message);
+        return message;
+    };
+    EXPECT_EQ(grpc_outcome(Call::kTxn, grpc(64)), "parsed");
+    EXPECT_THAT(grpc_outcome(Call::kTxn, grpc(65)), HasSubstr(kInvalidArgument));
 }
 
 TEST(Requests, LineBreaksAreRemovedOnlyFromBase64) {

@@ -22,6 +22,18 @@ TEST(KubernetesLimits, AReplyOfTinyValuesIsRefusedCheaply) {
     }
 }
 
+TEST(KubernetesLimits, AWatchEventMayHave4MiB) {
+    const auto is_read = [](std::size_t bytes) {
+        std::string line = R"({"type":"ADDED","object":{}})";
+        line.resize(bytes, ' ');
+        line += '\n';
+        std::string_view unread = line;
+        return std::holds_alternative<WatchEvent>(WatchReader(kSlices).next(unread).value());
+    };
+    EXPECT_TRUE(is_read(4 << 20));
+    EXPECT_FALSE(is_read((4 << 20) + 1));
+}
+
 TEST(KubernetesLimits, AListOfTenThousandPodsIsDecodedInBoundedMemory) {
     const std::string_view pod = R"({"addresses":["10.0.0.1"],"nodeName":"node","zone":"a",)"
                                  R"("conditions":{"ready":true,"serving":true,"terminating":false},)"

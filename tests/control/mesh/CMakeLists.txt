@@ -1,1 +1,1 @@
-outrider_test(mesh_test outrider_mesh outrider_http1)
+outrider_test(mesh_test outrider_mesh outrider_http1 SECOND Conversation.AMessageMayHave12MiB)

@@ -52,12 +52,19 @@ TEST(Conversation, AReplayAttackFailsAtBothEnds) {
     }
 }
 
-TEST(Conversation, MissingOrExcessChunksEndTheConversation) {
-    Connected gap, large;
+TEST(Conversation, AMissingChunkEndsTheConversation) {
+    Connected gap;
     EXPECT_EQ(gap.callee.read(gap.caller.encode_message(std::string(2000, 'x')).substr(2 + kDatagramMax)),
               "malformed");
-    EXPECT_EQ(large.callee.read(large.caller.encode_message(std::string(Conversation::kMessageMax + 1, 'x'))),
-              "oversize");
+}
+
+TEST(Conversation, AMessageMayHave12MiB) {
+    Connected fits, large;
+    std::string message(12 << 20, 'x');
+    EXPECT_EQ(fits.callee.read(fits.caller.encode_message(message)), "");
+    EXPECT_TRUE(fits.callee.message() != nullptr && *fits.callee.message() == message);
+    message += 'x';
+    EXPECT_EQ(large.callee.read(large.caller.encode_message(message)), "oversize");
 }
 
 }  // namespace

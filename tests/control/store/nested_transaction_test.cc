@@ -97,7 +97,7 @@ TEST(NestedTransactionAtScale, ScansOfDeletedKeysAreBounded) {
     };
     Compare any;
     any.range = {"k", "l"};
-    EXPECT_EQ(admit({count_of_all()}, 500), Status::kOk);
+    EXPECT_EQ(admit({count_of_all()}, 8'000'000 / kMany), Status::kOk);
     EXPECT_EQ(admit({count_of_all()}, kMany), Status::kResponseTooLarge);
     EXPECT_EQ(admit({erase("k", "l")}, kMany), Status::kResponseTooLarge);
     EXPECT_EQ(admit({TxnRequest{{any}, {}, {}}}, kMany), Status::kResponseTooLarge);

@@ -275,6 +275,7 @@ TEST(Store, StaticallyInvalidRequestsAreRefusedBeforeTheLog) {
     EXPECT_EQ(check(erase("")), Status::kEmptyKey);
     EXPECT_EQ(check(put(std::string(16 * 1024, 'k'), "")), Status::kOk);
     EXPECT_EQ(check(put(std::string(16 * 1024 + 1, 'k'), "")), Status::kRequestTooLarge);
+    EXPECT_EQ(check(put("k", std::string(1536 * 1024 - 1, 'v'))), Status::kOk);
     EXPECT_EQ(check(put("k", std::string(1536 * 1024, 'v'))), Status::kRequestTooLarge);
     PutRequest p = put("k", "v", 3);
     p.ignore_lease = true;

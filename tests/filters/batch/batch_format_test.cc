@@ -127,6 +127,21 @@ TEST(BatchAdmission, ItemIsExactlyOneJsonValue) {
     }
 }
 
+TEST(BatchAdmission, ABodyMayBeNested64LevelsDeep) {
+    const auto nested = [](std::size_t depth) {
+        return R"({"jsonrpc":"2.0","method":"m","params":)" + std::string(depth - 1, '[') + "0" +
+               std::string(depth - 1, ']') + "}";
+    };
+    for (const auto& [format, deeper] : {std::pair{kArray, BatchFit::kRefused},
+                                         {kNdjson, BatchFit::kRefused},
+                                         {kRpc, BatchFit::kBypass},
+                                         {BatchFormat::kJsonField, BatchFit::kBypass}}) {
+        BatchAdmission admission({.format = format, .items = "/params"});
+        EXPECT_EQ(admission.decide(nested(64)).fit, BatchFit::kMember);
+        EXPECT_EQ(admission.decide(nested(65)).fit, deeper);
+    }
+}
+
 TEST(BatchAdmission, ItemSizeIsBounded) {
     BatchAdmission admission({kArray}, {.member_bytes_max = {100}});
     EXPECT_EQ(admission.decide('"' + std::string(98, 'x') + '"').fit, BatchFit::kMember);
