@@ -188,11 +188,6 @@ void ServerConnection::release(ServerStream& stream) {
     owner_.stream_pool().give(&stream);
 }
 
-void ServerConnection::wake_client_at(Instant time) {
-    next_wake_ = std::min(next_wake_, time);
-    last_wake_ = time;
-}
-
 void ServerConnection::watch(ServerStream::Watched& stream) {
     if (!stream.in_list()) watched_.push_back(stream);
     send_later();
@@ -324,11 +319,7 @@ Instant ServerConnection::check_connection(Instant now) {
         goaway_at_ = Instant::max();
         send_goaway();
     }
-    if (now >= next_wake_) {
-        next_wake_ = now < last_wake_ ? last_wake_ : Instant::max();
-        if (open_streams() != 0 && !draining_) send_ping();
-    }
-    return std::min({next, goaway_at_, next_wake_});
+    return std::min(next, goaway_at_);
 }
 
 // Enforces the minimum read rate on a client that has not read everything from the socket.

@@ -89,10 +89,6 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     // outlive the connection.
     Ref<RefCounted> hold_stream_slot();
 
-    // Sends a PING at this time, and meanwhile at intervals, if streams are open. When one upload ends early,
-    // HAProxy 2.6 can forget to resume the others of its connection until the next frame arrives.
-    void wake_client_at(Instant time);
-
     // Returns a closed stream to the owner's pool.
     void release(ServerStream& stream);
 
@@ -163,10 +159,6 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
 
     // While draining, the second and final GOAWAY is sent at this time at the latest.
     Instant goaway_at_ = Instant::max();
-
-    // These are the times of the next and of the last PING for wake_client_at().
-    Instant next_wake_ = Instant::max();
-    Instant last_wake_{};
 
     std::optional<http::AbortReason> abort_reason_;
     bool draining_ = false;

@@ -458,14 +458,11 @@ Instant ServerStream::check_reader(Instant now) {
 // the client waits for 100 Continue, and so has no upload to finish. It follows after kResetGrace if the
 // stream's memory is needed, or if the stream is a gRPC call, which is over once its status has been sent.
 Instant ServerStream::check_linger(Instant now) {
-    if (!state_.linger) {
-        state_.linger.emplace(now);
-        if (getenv("XPING")) connection_->wake_client_at(now + 2 * kResetGrace);
-    }
+    if (!state_.linger) state_.linger.emplace(now);
     const bool full = state_.evicted || connection_->loop().budget().above(Budget::Level::kEviction);
     const Instant end =
         full || wire().state.grpc
-            ? state_.linger->began() + (getenv("XGRACE") ? kResetGrace : Duration(0))
+            ? state_.linger->began() + kResetGrace
             : state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
     if (now < end && !state_.awaits_continue) return end;
     reset(ErrorCode::kNoError);

@@ -45,7 +45,7 @@ def leader_behind_follower(lab: Lab) -> Running:
 
 
 def database_cpu(start: Callable[[Lab, keyed_postgres.Server, int], Callable[[], object]], lab: Lab) -> Probe:
-    """Measures PostgreSQL's CPU time for each new key. `start` returns the work that stores that many keys."""
+    """Measures PostgreSQL's CPU time for each new key. `start` returns the work that stores the keys."""
     if keyed_postgres.BIN is None:
         raise Failed("PostgreSQL is not installed")
     server = keyed_postgres.Server(lab.proxy_core, lab.run)

@@ -107,7 +107,8 @@ def idle_in_nginx(wire: Wire, lab: Lab) -> Probe:
     large, small = nginx(wire)(lab), nginx(wire, connections=few)(lab)
     for proxy in large, small:
         loads.connect(proxy, wire, loads.client_context(wire, ssl.TLSVersion.TLSv1_3)).close()
-    at_startup = (loads.resident_mib(lab, large) - loads.resident_mib(lab, small)) * 1024 / (NGINX_CONNECTIONS - few)
+    more_mib = loads.resident_mib(lab, large) - loads.resident_mib(lab, small)
+    at_startup = more_mib * 1024 / (NGINX_CONNECTIONS - few)
     return lambda: at_startup + loads.idle_connections(wire)(lab, large)
 
 

@@ -68,12 +68,16 @@ bool BodyQueue::blocks_its_peer(const Reader& waiter) const {
     return !blocked_peers_.empty() && blocked_peers_.contains(waiter.multiplexing_peer());
 }
 
-void BodyQueue::refuse_blocking_waiters(Instant now) {
+void BodyQueue::find_blocked_peers(Instant now) {
+    std::erase_if(blocked_peers_, [now](const auto& peer) { return now >= peer.second; });
     for (const Reader& reader : reading_) {
         const std::string_view peer = reader.multiplexing_peer();
         if (!peer.empty() && now - reader.received_at_ >= kStalledAfter)
             blocked_peers_[std::string(peer)] = now + kPeerBlockedFor;
     }
+}
+
+void BodyQueue::refuse_blocking_waiters(Instant now) {
     if (blocked_peers_.empty()) return;
 
     // A callback may end any reader, so those to refuse move to a list of their own first.
@@ -105,12 +109,12 @@ void BodyQueue::expire(Reader& reader) {
 }
 
 void BodyQueue::on_timeout(Instant now) {
-    std::erase_if(blocked_peers_, [now](const auto& peer) { return now >= peer.second; });
+    find_blocked_peers(now);
     while (Reader* const first = waiting_.front()) {
         const Reader* const oldest = reading_.front();
         const bool stalls = oldest != nullptr && now - oldest->since_ >= kStalledAfter;
         if (fits(first->reservation_, first->wanted_) ||
-            ((stalls || blocks_its_peer(*first)) && has_spare_room(loop_.budget(), first->wanted_))) {
+            (stalls && !blocks_its_peer(*first) && has_spare_room(loop_.budget(), first->wanted_))) {
             grant(*first);
             first->on_reserved();
         } else if (now - first->since_ >= kWaitMax) {

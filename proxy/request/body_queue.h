@@ -94,6 +94,7 @@ class BodyQueue final : private Timer {
     bool fits(const Reservation& reservation, std::size_t bytes) const;
     Reader* find_too_slow(Instant now);
     bool blocks_its_peer(const Reader& waiter) const;
+    void find_blocked_peers(Instant now);
     void refuse_blocking_waiters(Instant now);
     void grant(Reader& reader);
     void expire(Reader& reader);

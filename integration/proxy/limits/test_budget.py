@@ -351,14 +351,19 @@ def test_bodies_that_block_the_others_of_their_http2_peer_are_refused_and_can_be
         front.barrier()
         assert not any(front.streams[one].over for one in streams), "waiting is harmless while nothing stalls"
         clock.advance(0.5)
+        front.upload(streams[-1], bytes(MIB - 1), end=False)
+        front.barrier()
+        assert not front.streams[streams[-1]].heads, "HAProxy can lose an early response"
+        front.upload(streams[-1], b"x")
         refused = front.response(streams[-1])
         assert refused.status == 503 and b"retry-after" in refused.heads[0]
         again = begin(6)
         front.barrier()
         clock.advance(0.01)
+        clock.advance(2.1)
         assert front.response(again).status == 503
         assert not is_closed(other.sock) and not listed(limited)
-    for one in streams:
+    for one in streams[:-1]:
         front.upload(one, bytes(MIB))
     assert front.response(streams[0]).status == other.request(bytes(MIB), b"POST").status == 200
     retry = begin(5)
