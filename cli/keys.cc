@@ -154,11 +154,7 @@ class KeysClient {
         do {
             const auto page = call("GET", path + percent_encode(cursor));
             if (!page) return page.error();
-            if (page->status != 200) {
-                const char* const hint =
-                    page->status == 400 ? "; if the sidecar is older, use the `outrider` of its release" : "";
-                return Error{"store " + store + ": " + page->detail() + hint};
-            }
+            if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
             for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array())) {
                 if (seen.insert(entry.value("id", "")).second) on_entry(entry);
             }

@@ -36,6 +36,8 @@ constexpr OptionAdvice kOptionAdvice[] = {
     {"run", "--store --redis --postgres --db ", "use --keys for the directory or URL of the key store"},
     {"run", "--path --route ",
      "--keys protects all paths; to configure individual routes, start from --print-config"},
+    {"run inject", "--fence --fenced ",
+     "use --exactly-once with a path such as /pay, or with `true` for all paths"},
     {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
     {"inject", "--key-header --key-ttl --header --ttl ",
      "set idempotency.header or idempotency.ttl in a file, and pass it with --config-file"},

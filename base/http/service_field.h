@@ -8,13 +8,11 @@
 //
 // A forged refusal would cause a request to be executed twice, so there are two defenses:
 //   * a sidecar removes the header from every response that it passes on
-//   * a refusal has no Via. A sidecar adds Via to every response that it passes on, and so do older releases
-//     that do not know the header
+//   * a refusal has no Via. A sidecar adds Via to every response that it passes on, and so do other proxies
 //
 // A server that is not a sidecar refuses nothing, and may respond with 200. A sidecar therefore confirms each
 // response to a request that named its service, or came from a member of its group, with
-// "Outrider-Service: confirmed". If a sidecar has announced that it confirms, its callers pass on no success
-// without that header. Releases that do not know the value drop it, like every other value of the header.
+// "Outrider-Service: confirmed". Its callers pass on no success without that header.
 //
 // A caller cannot keep a large body for a resend. So on a connection's first request, the caller holds the
 // body back until the receiver confirms that it is the right sidecar. That confirmation is called the

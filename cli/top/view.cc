@@ -211,8 +211,7 @@ void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
     add_table(out, "<>>>>>", rows, columns);
 }
 
-// Shows the 409 and 422 responses that a retry gets if it differs from the original request. An older sidecar
-// does not report every count.
+// Shows the 409 and 422 responses that a retry gets if it differs from the original request.
 void add_rejected_retries(Screen& out, std::string_view route, const Overview& keys) {
     const auto other_credentials = keys.value("other_credentials", std::uint64_t{0});
     const auto reused = keys.value("reused", std::uint64_t{0});

@@ -20,8 +20,8 @@ struct ScreenLine {
 
 // Returns the lines for `json`, the body of GET /overview. The lines contain no control characters.
 //
-// `columns` is the terminal's width, at which longer lines are wrapped. Parts
-// that an older sidecar does not report are left out. A body that is no overview is an error.
+// `columns` is the terminal's width, at which longer lines are wrapped. Parts that the sidecar does not
+// report are left out. A body that is no overview is an error.
 Result<std::vector<ScreenLine>> overview_lines(std::string_view json, std::size_t columns);
 
 // Escapes the control characters in `lines`, and wraps the lines at `columns`.

@@ -2,8 +2,7 @@
 // that listener's address: in a Propose, in the control plane's leader record, in a Kubernetes Lease, and in
 // a member's status. Pure.
 //
-//   (empty)       plain text. The member may not confirm its responses (base/http/service_field.h)
-//   off           plain text, and the member confirms its responses
+//   off           plain text
 //   3fa9c107d2e4  TLS with a pre-shared key. There are six digits for each of the member's secrets
 //
 // A TLS client offers only one key, but two members need only one secret in common. The digits show the
@@ -23,9 +22,9 @@ inline constexpr std::size_t kAnnouncementBytesMax = 24;
 // Returns the announcement of a member that accepts TLS with these secrets, of which there are at most four.
 std::string announce_secrets(std::span<const std::string> secrets);
 
-// Returns true if the member asks for TLS. So does every announcement that this release does not know.
+// Returns true if the member asks for TLS. So does an announcement that is empty or unknown.
 inline bool announces_tls(std::string_view announcement) {
-    return !announcement.empty() && announcement != kAnnouncedPlainText;
+    return announcement != kAnnouncedPlainText;
 }
 
 // Returns the first of `secrets` that the announcement lists. If it lists none, the result is the first

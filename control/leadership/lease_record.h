@@ -45,8 +45,7 @@ struct LeaseRecord {
     std::string object{};
     std::string workload{};
 
-    // Is empty unless the present holder wrote it. A holder that does not know the annotation leaves its
-    // predecessor's in place.
+    // Is empty unless the present holder wrote it.
     std::string announcement{};
 };
 

@@ -35,7 +35,6 @@ Membership::Membership(Election& election, std::uint64_t epoch, Instant now)
 // ---- reports ----
 
 void Membership::on_report(const std::string& from, const MembersReport& report, Instant now) {
-    reported_at_[from] = now;
     if (report.group == election_.settings().group && report.lease == lease()) heard_[from] = {report, now};
 }
 
@@ -51,7 +50,6 @@ void Membership::on_notice(const Message& notice, Instant now) {
 
 std::vector<Membership::Outgoing> Membership::step(Token stored, Instant now) {
     std::erase_if(heard_, [&](const auto& peer) { return now >= peer.second.heard_at + lease(); });
-    std::erase_if(reported_at_, [&](const auto& peer) { return now >= peer.second + 2 * lease(); });
     Electorate next = electorate();
     if (next.stance().changes()) {
         next.settled = next.settled || may_settle(stored, now);
@@ -136,14 +134,13 @@ bool Membership::may_settle(Token stored, Instant now) {
 
 // ---- reloads ----
 
-std::string Membership::objection(const MemberList& members, const MemberList& previous,
-                                  const MemberStatuses& running, Instant now) const {
+std::string Membership::objection(const MemberList& members, const MemberList& previous, Instant now) const {
     const Stance own = electorate().stance();
     const Stance next{members.id, previous.id};
     if (next.members == own.members && next.previous == own.previous) return {};
 
     if (own.changes() && next == Stance{own.members}) {
-        const std::string why = waits_for(running, now);
+        const std::string why = waits_for(now);
         return why.empty() ? why
                            : "keep previous_members until the change has settled; it is waiting for " + why;
     }
@@ -155,8 +152,6 @@ std::string Membership::objection(const MemberList& members, const MemberList& p
         return "to change the members, list the current ones too: previous_members = " +
                as_inline_table(electorate().members);
 
-    if (const std::string name = unreported(running); !name.empty())
-        return name + " does not support changing the members while it runs; upgrade it first";
     for (const auto& [name, peer] : heard_) {
         // A stray process must not keep the operator from abandoning a change.
         if (!own.changes() && !peer.report.stance.is_within(next))
@@ -168,13 +163,6 @@ std::string Membership::objection(const MemberList& members, const MemberList& p
         return "a majority of members must be voting, but " + why;
     if (const std::string why = missing_voters(previous, next); !why.empty())
         return "a majority of previous_members must be voting, but " + why;
-    return {};
-}
-
-std::string Membership::unreported(const MemberStatuses& running) const {
-    for (const auto& [name, status] : running) {
-        if (!reported_at_.contains(name)) return name;
-    }
     return {};
 }
 
@@ -207,11 +195,9 @@ void Membership::reload(const MemberList& members, const MemberList& previous, I
 
 // ---- progress ----
 
-std::string Membership::waits_for(const MemberStatuses& running, Instant now) const {
+std::string Membership::waits_for(Instant now) const {
     const Stance own = electorate().stance();
     const MemberList& members = electorate().members;
-    if (const std::string name = unreported(running); !name.empty())
-        return name + " to be upgraded or stopped";
     for (const auto& [name, peer] : heard_) {
         const Stance& stance = peer.report.stance;
         if (stance.members != own.members || !stance.is_within(own))

@@ -76,16 +76,15 @@ class Membership {
     Instant wake_at() const { return wake_at_; }
 
     // Says why this process must not switch to a file with these lists, and what the operator can do. Returns
-    // an empty string if it may. `running` holds the members' statuses, which older releases send too.
-    std::string objection(const MemberList& members, const MemberList& previous,
-                          const MemberStatuses& running, Instant now) const;
+    // an empty string if it may.
+    std::string objection(const MemberList& members, const MemberList& previous, Instant now) const;
 
     // Switches to lists against which there is no objection().
     void reload(const MemberList& members, const MemberList& previous, Instant now);
 
     // Says what the change in this process's file waits for. Returns an empty string once `previous_members`
     // may be removed.
-    std::string waits_for(const MemberStatuses& running, Instant now) const;
+    std::string waits_for(Instant now) const;
 
     // True if another member should lead, because this one is being removed or has not finished joining.
     bool stands_aside() const;
@@ -107,9 +106,6 @@ class Membership {
     // Returns the member's report if it responds to this process's current file, and otherwise null.
     const MembersReport* response_of(const std::string& name) const;
 
-    // Returns a running member that sends no reports, or an empty string.
-    std::string unreported(const MemberStatuses& running) const;
-
     // Says which members are missing, unless a majority of `list` can vote in the change `next`.
     std::string missing_voters(const MemberList& list, const Stance& next) const;
 
@@ -117,9 +113,6 @@ class Membership {
     std::uint64_t epoch_;
     Instant rested_at_;                  // end of rule 2's wait
     std::map<std::string, Peer> heard_;  // within the last lease
-
-    // Holds when each process last sent a report. An entry outlasts the status of a process that has stopped.
-    std::map<std::string, Instant> reported_at_;
 
     // Each member got this report, at most a quarter of a lease before send_at_.
     std::map<std::string, MembersReport> sent_;

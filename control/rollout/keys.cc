@@ -273,17 +273,13 @@ bool worse_alert(const Health::Alert& a, const Health::Alert& b) {
 }
 
 std::string encode(const Registration& value) {
-    return dump({{"process", value.process},
-                 {"address", value.address},
-                 {"ready", value.ready},
-                 {"confirms", value.confirms}});
+    return dump({{"process", value.process}, {"address", value.address}, {"ready", value.ready}});
 }
 
 void decode(std::string_view text, Registration& out) {
     const Json in = json::parse_document(text);
     out = {as_text(json::at(in, "process")), as_text(json::at(in, "address")),
-           json::flag_of(json::at(in, "ready")).value_or(false),
-           json::flag_of(json::at(in, "confirms")).value_or(false)};
+           json::flag_of(json::at(in, "ready")).value_or(false)};
 }
 
 std::string encode(const Report& value) {

@@ -104,9 +104,6 @@ struct Registration {
     std::string address;
 
     bool ready = false;
-
-    // True if the sidecar confirms its responses (base/http/service_field.h).
-    bool confirms = true;
 };
 
 // Counts requests by their outcome (proxy/failure/outcome.h). The rest succeeded.

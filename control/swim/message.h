@@ -52,10 +52,6 @@ struct Member {
     std::string address{};   // "ip:port" for gossip
     std::string endpoint{};  // "ip:port" for callers, or empty
     bool ready = false;      // `endpoint` takes requests
-
-    // True if the sidecar confirms its responses (base/http/service_field.h). It is the same in all records
-    // of one member, except that a release which does not know it clears it in the records that it passes on.
-    bool confirms = false;
     bool operator==(const Member&) const = default;
 };
 

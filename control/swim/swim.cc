@@ -250,12 +250,7 @@ void Swim::merge_member(Member member, bool spreads) {
     const Member* known = living_.find(member.id);
     if (known == nullptr && member.state == State::kAlive && living_.size() == kLivingMax) return;
     if (const auto entry = gone_.find(member.id); entry != gone_.end()) known = &entry->second.member;
-    if (known != nullptr) {
-        // Restore Member::confirms if one of the two records has lost it on its way.
-        const bool restores = member.confirms && !known->confirms && !overrules(*known, member);
-        if (!overrules(member, *known) && !restores) return;
-        member.confirms |= known->confirms;
-    }
+    if (known != nullptr && !overrules(member, *known)) return;
 
     const bool same_state = known != nullptr && known->state == member.state;
     effects_.notes.push_back(

@@ -41,7 +41,6 @@ void write_member(const Member& member, pb::Member& out) {
     out.set_address(member.address);
     out.set_endpoint(member.endpoint);
     out.set_ready(member.ready);
-    out.set_confirms(member.confirms);
 }
 
 bool read_member(const pb::Member& in, Member& out) {
@@ -54,8 +53,7 @@ bool read_member(const pb::Member& in, Member& out) {
            .service = in.service(),
            .address = in.address(),
            .endpoint = in.endpoint(),
-           .ready = in.ready(),
-           .confirms = in.confirms()};
+           .ready = in.ready()};
     return out.id != Id{} && is_printable(out.name, kNameBytesMax) &&
            is_printable(out.service, kNameBytesMax) && is_printable(out.address, kAddressBytesMax) &&
            is_printable(out.endpoint, kAddressBytesMax);

@@ -13,9 +13,10 @@
 #include "base/http/field_names.h"
 #include "filters/batch/batch_headers.h"
 #include "filters/batch/batch_request.h"
+#include "filters/compared_fields.h"
+#include "filters/field_kinds.h"
 #include "filters/filter.h"
 #include "filters/request_identity.h"
-#include "filters/selector.h"
 
 namespace outrider::filters {
 namespace {

@@ -7,7 +7,8 @@
 
 #include "base/bytes.h"
 #include "config/text/credentials.h"
-#include "filters/selector.h"
+#include "filters/compared_fields.h"
+#include "filters/field_kinds.h"
 
 namespace outrider::filters {
 namespace {

@@ -7,6 +7,8 @@
 #include "base/bytes.h"
 #include "config/text/credentials.h"
 #include "filters/claimed_address.h"
+#include "filters/compared_fields.h"
+#include "filters/field_kinds.h"
 #include "filters/selector.h"
 
 namespace outrider::filters {
@@ -94,7 +96,7 @@ idempotency::Digest content_digest(const Context& context, std::string_view body
     const Arena::Scratch scratch(*context.arena);
     // The credentials selector adds the cookies, and the identity of a connection that NTLM has
     // authenticated.
-    head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
+    head.append("\n\n").append(compared_credentials(context, /*with_accounts=*/false).value_or(""));
 
     // The second parameter is normally the request target, but `head` is passed instead. The target need not
     // be hashed here, because delivery_key_of() in idempotency_filter.cc hashes it into the key's digest.

@@ -6,6 +6,7 @@
 #include "base/contains.h"
 #include "config/text/credentials.h"
 #include "filters/claimed_address.h"
+#include "filters/compared_fields.h"
 #include "filters/idempotency/content.h"
 #include "filters/selector.h"
 

@@ -11,6 +11,7 @@
 #include "base/contains.h"
 #include "base/function_ref.h"
 #include "config/text/credentials.h"
+#include "filters/compared_fields.h"
 #include "filters/field_kinds.h"
 #include "filters/selector.h"
 

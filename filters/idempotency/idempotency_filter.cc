@@ -12,6 +12,7 @@
 #include "base/contains.h"
 #include "base/json/body_values.h"
 #include "config/text/syntax.h"
+#include "filters/compared_fields.h"
 #include "filters/filter.h"
 #include "filters/idempotency/content.h"
 #include "filters/idempotency/content_copies.h"
@@ -198,7 +199,7 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
 FilterStatus read_content(Context& context, const config::IdempotencySettings& settings) {
     if (context.request->method_text() != "POST") return Continue{};
     // Leave the request unprotected if it names no user, or if its body cannot be hashed: a gRPC stream or a
-    // tunnel may never end. FilterLayer sets the same outcome for a body that it cannot buffer.
+    // tunnel may never end. buffer_key_body() sets the same outcome for a body that it cannot buffer.
     if (context.grpc || context.request->upgrade || !end_user_of(context, settings))
         context.key_outcome = KeyOutcome::kUnprotected;
     if (context.key_outcome == KeyOutcome::kUnprotected) return Continue{};
@@ -224,7 +225,7 @@ FilterStatus read_key_field(Context& context, const config::IdempotencySettings&
 
 // Reads a key of any other form: from the query, from the body, from several parts, or from a webhook.
 FilterStatus read_key_parts(Context& context, const config::IdempotencySettings& settings) {
-    // FilterLayer has already set `why_keyless` if it could not buffer the body.
+    // buffer_key_body() has already set `why_keyless` if it could not buffer the body.
     if (!context.why_keyless.empty()) return Continue{};
     // Do not ask for the body of a gRPC stream or a tunnel, which may never end and holds no JSON.
     if (settings.key_in_body() && context.body == nullptr && !context.grpc && !context.request->upgrade)

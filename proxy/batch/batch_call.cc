@@ -5,7 +5,7 @@
 #include "base/bytes.h"
 #include "filters/batch/batch_request.h"
 #include "filters/batch/batch_response.h"
-#include "filters/selector.h"
+#include "filters/compared_fields.h"
 #include "proxy/batch/batch_parts.h"
 #include "proxy/request/worker_context.h"
 

@@ -241,15 +241,7 @@ class Discovery::Cluster final : private Timer {
                 "cluster {}: {} lost more than half of its endpoints; lost endpoints that were not "
                 "removed stay in use until they fail",
                 settings_.name, config::to_string(*settings_.discover));
-
-        // The source says nothing about a lost replica, which keeps what it had announced.
-        const std::set<std::string> unconfirming_before = std::exchange(unconfirming_, {});
-        const std::vector<std::string> after = roster_.endpoints();
-        for (const std::string& id : after) {
-            if ((from->instances->contains(id) ? from->unconfirming : unconfirming_before).contains(id))
-                unconfirming_.insert(id);
-        }
-        return after != before || unconfirming_ != unconfirming_before;
+        return roster_.endpoints() != before;
     }
 
     void add_source(const std::string& name, std::uint16_t port) {
@@ -341,7 +333,7 @@ class Discovery::Cluster final : private Timer {
             return;
         for (EndpointAddress& e : endpoints) {
             e.service = source->name;
-            e.confirms = !unconfirming_.contains(e.id);
+            e.is_sidecar = true;
         }
     }
 
@@ -381,7 +373,6 @@ class Discovery::Cluster final : private Timer {
     std::vector<EndpointAddress> literals_;
     std::list<DnsSource> sources_;
     InstanceRoster roster_;
-    std::set<std::string> unconfirming_;        // among the roster's endpoints
     std::unique_ptr<uv::IdentityFiles> roots_;  // null without `ca`
     EndpointSet set_;
     // Holds the endpoints from inherit(), until the cluster's own sources find one.
@@ -534,12 +525,11 @@ Discovery::Service* Discovery::find_service(config::DiscoverKind kind, const std
 }
 
 void Discovery::set_instances(config::DiscoverKind kind, const std::string& service,
-                              const Instances& instances, const std::set<std::string>& unconfirming) {
+                              const Instances& instances) {
     Service* const known = find_service(kind, service);
     if (known == nullptr) return;
     known->failure.clear();
     known->instances = instances;
-    known->unconfirming = unconfirming;
     std::erase_if(*known->instances, [](const auto& instance) {
         const Result<config::HostPort> address = config::parse_host_port(instance.first);
         return !address || !is_ip_literal(address->host);

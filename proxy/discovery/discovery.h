@@ -101,10 +101,9 @@ class Discovery {
     }
 
     // Replaces all replicas of a service. It ignores a service that no cluster wants, and addresses that are
-    // not "ip:port". `unconfirming` has the addresses whose sidecars have not announced that they confirm
-    // their responses (base/http/service_field.h).
+    // not "ip:port".
     void set_instances(config::DiscoverKind kind, const std::string& service,
-                       const proxy::Instances& instances, const std::set<std::string>& unconfirming = {});
+                       const proxy::Instances& instances);
 
     // Reports that the source failed. The endpoints stay, and settled() waits no longer. set_instances()
     // clears the failure.
@@ -141,7 +140,6 @@ class Discovery {
     class Cluster;
     struct Service {
         std::optional<proxy::Instances> instances;  // unset before the first result
-        std::set<std::string> unconfirming;
         std::string failure;
     };
 

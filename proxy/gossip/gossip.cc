@@ -91,8 +91,7 @@ Result<void> Gossip::open() {
     swim_.emplace(swim::Member{.id = swim::id_of(port_.id()),
                                .name = node_.name,
                                .service = node_.service,
-                               .address = config::to_string(own),
-                               .confirms = true},
+                               .address = config::to_string(own)},
                   random_.next(), loop_.now());
     log_info("gossip on {}", swim_->self().address);
 
@@ -364,14 +363,12 @@ void Gossip::publish() {
         return;
     }
     auto services = std::exchange(changed_, {});
-    std::set<std::string> unconfirming;
     swim_->living().for_each([&](const swim::Member& member) {
-        if (!member.confirms) unconfirming.insert(member.endpoint);
         if (const auto service = services.find(member.service); service != services.end())
             service->second[member.endpoint] |= member.ready;
     });
     for (const auto& [service, instances] : services)
-        discovery_.set_instances(config::DiscoverKind::kGossip, service, instances, unconfirming);
+        discovery_.set_instances(config::DiscoverKind::kGossip, service, instances);
 }
 
 // ---- shared marks, health checks and config texts ----

@@ -41,14 +41,12 @@ struct EndpointAddress {
     // service may have the address by now, so only connections from before that time are used.
     std::optional<Instant> last_listed{};
 
-    // True if the sidecar at this address has announced that it confirms its responses
-    // (base/http/service_field.h). A success without a confirmation then comes from another server.
-    bool confirms = false;
+    // True if the address is that of a sidecar: a member of a leadership group, or a replica of `service`. A
+    // success without a confirmation (base/http/service_field.h) then comes from another server.
+    bool is_sidecar = false;
 
     // Is set for a private address from DNS, which another container may get at any time.
     std::shared_ptr<NameAnswers> name{};
-
-    bool confirms_service() const { return confirms && !service.empty(); }
 };
 
 // Holds all endpoints of a cluster. A set never changes, so threads share it without a lock.

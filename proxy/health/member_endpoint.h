@@ -15,16 +15,13 @@ struct MemberEndpoint {
     // Connections without certificates use TLS with this key, or else plain text.
     std::optional<tls::PresharedKey> key{};
 
-    // True if the member has announced that it confirms its responses (base/http/service_field.h).
-    bool confirms = false;
-
     // Returns the endpoint for connections without certificates, or nullopt if the host is not an IP address.
     std::optional<EndpointAddress> to_endpoint() const {
         const Result<uv::SocketAddress> parsed = uv::SocketAddress::parse(address.host, address.port);
         if (!parsed || parsed->is_unix()) return std::nullopt;
         EndpointAddress out{.id = config::to_string(address), .address = *parsed, .health = nullptr};
         if (key) out.tls = {.mode = tls::Mode::kSecret, .keys = {*key}};
-        out.confirms = confirms;
+        out.is_sidecar = true;
         return out;
     }
 

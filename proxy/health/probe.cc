@@ -243,9 +243,9 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
     if (settings.kind != config::HealthKind::kGrpc)
         sink.on_body = [search](std::string_view piece) { return search->read(piece); };
     sink.any_status = true;
-    sink.on_done = [settings, search, names_service, confirms = endpoint.confirms,
-                    connect_only = request.connect_only, stay_open = request.stay_open,
-                    health = endpoint.health, report = std::move(done)](const http::FetchResult& response) {
+    sink.on_done = [settings, search, names_service, connect_only = request.connect_only,
+                    stay_open = request.stay_open, health = endpoint.health,
+                    report = std::move(done)](const http::FetchResult& response) {
         if (names_service && http::is_service_refusal(response.head)) {
             report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)), {});
             return;
@@ -258,7 +258,7 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
         }
         const ProbeOutcome outcome = connect_only ? evaluate_tcp_probe(response, stay_open)
                                                   : evaluate_probe(response, settings, search->found());
-        if (outcome.result == ProbeResult::kPassed && names_service && confirms && !connect_only &&
+        if (outcome.result == ProbeResult::kPassed && names_service && !connect_only &&
             !http::is_confirmed(response.head)) {
             report(ProbeResult::kRefused, http::kNotConfirmedReason, {});
             return;

@@ -9,7 +9,7 @@
 #include "base/bytes.h"
 #include "base/contains.h"
 #include "config/text/credentials.h"
-#include "filters/selector.h"
+#include "filters/compared_fields.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {

@@ -19,7 +19,11 @@ class WorkerContext;
 
 class FilterLayer final : public Layer {
   public:
-    FilterLayer(WorkerContext& worker, Ref<Layer> next) : worker_(worker), next_(std::move(next)) {}
+    // Takes a request whose body a filter needs, and passes it to `layer` again unless it fails the request.
+    using AwaitBody = ResponseHandle (*)(Layer& layer, const Ref<Request>& request, ResponseSink& sink);
+
+    FilterLayer(WorkerContext& worker, AwaitBody await_body, Ref<Layer> next)
+        : worker_(worker), await_body_(await_body), next_(std::move(next)) {}
 
     // Runs the filters that the request has not passed yet. After a wait for a delay or for the body, the
     // request comes through this function again.
@@ -30,12 +34,12 @@ class FilterLayer final : public Layer {
     using Stop = std::variant<Failed, filters::LocalResponse, filters::Delay, filters::NeedBody>;
 
     class StoppedRequest;
-    class BufferingRequest;
 
     // Returns no value if the request has passed all filters in time.
     std::optional<Stop> run_filters(Request& request);
 
     WorkerContext& worker_;
+    const AwaitBody await_body_;
     const Ref<Layer> next_;
 };
 

@@ -63,8 +63,7 @@ class LeaderPoll::Group final : private Timer {
             if (!falls_back && result.failure && result.failure->connection.is_tls_error() &&
                 may_fall_back_) {
                 send(sidecar, slot, done, /*falls_back=*/true);
-            } else if (!result.failure && result.head.status < 400 && sidecar.confirms &&
-                       !http::is_confirmed(result.head)) {
+            } else if (!result.failure && result.head.status < 400 && !http::is_confirmed(result.head)) {
                 http::FetchResult foreign;
                 foreign.failure = {.reason = http::kNotConfirmedReason};
                 done(foreign);

@@ -37,7 +37,7 @@ std::vector<tls::PresharedKey> MemberCredentials::accepted_keys(const std::strin
 
 std::optional<MemberEndpoint> MemberCredentials::endpoint_of(const leadership::Leader& member,
                                                              const config::HostPort& address) const {
-    MemberEndpoint out{.address = address, .confirms = !member.announcement.empty()};
+    MemberEndpoint out{.address = address};
     if (!uses_tls_ || !leadership::announces_tls(member.announcement)) return out;
     if (secrets_.empty()) return std::nullopt;
     out.key = tls::member_key(leadership::common_secret(member.announcement, secrets_), group_, member.name);

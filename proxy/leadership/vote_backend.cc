@@ -142,7 +142,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
 
     std::string members_objection(const config::LeadershipSettings& group) const override {
         return membership_.objection(member_list(group.members), member_list(group.previous_members),
-                                     statuses(), uv::read_boot_clock());
+                                     uv::read_boot_clock());
     }
 
     void set_members(const config::LeadershipSettings& group) override {
@@ -157,7 +157,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
 
     std::optional<MembersChange> members_change() const override {
         if (!election_.electorate().stance().changes()) return std::nullopt;
-        if (const std::string why = membership_.waits_for(statuses(), uv::read_boot_clock()); !why.empty())
+        if (const std::string why = membership_.waits_for(uv::read_boot_clock()); !why.empty())
             return MembersChange{.settled = false, .detail = "the change of members is waiting for " + why};
 
         const bool stays = election_.electorate().members.has(self_);

@@ -14,7 +14,7 @@ namespace outrider::proxy {
 namespace {
 
 // The "go-ahead" is the 102 response with which an upstream sidecar asks for the rest of a body
-// (request_body.h). Older versions of Outrider never send it, so the wait for it is limited. curl uses the
+// (request_body.h). A proxy in between may not pass it on, so the wait for it is limited. curl uses the
 // same limit when it waits for 100 Continue.
 constexpr Duration kGoAheadWaitMax = std::chrono::seconds(1);
 

@@ -213,7 +213,7 @@ uv::TcpStream* Call::request_splice_sink() {
 
 void Call::attempt_head(http::ResponseHead& head) {
     if (abort_if_revoked()) return;
-    if (attempt_.endpoint()->address.confirms && is_foreign_success(*request_, head)) [[unlikely]] {
+    if (attempt_.endpoint()->address.is_sidecar && is_foreign_success(*request_, head)) [[unlikely]] {
         reject_foreign_success();
         return;
     }

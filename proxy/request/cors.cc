@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
-#include "filters/selector.h"
+#include "filters/compared_fields.h"
 
 namespace outrider::proxy {
 namespace {

@@ -7,9 +7,6 @@
 namespace outrider::proxy {
 namespace {
 
-// Follows an address in the saved list. A release that does not know this word ignores it.
-constexpr const char* kSavedConfirms = " confirms";
-
 constexpr Duration kRegistryTimeout = std::chrono::seconds(2);
 
 client::WatchOptions registry_options(const rollout::Keys& keys) {
@@ -53,7 +50,6 @@ void RegistryWatch::on_update(const client::WatchUpdate& update) {
 
 void RegistryWatch::publish() {
     Instances instances;
-    std::set<std::string> unconfirming;
     std::map<std::string_view, store::Revision> newest;
     published_ = {};
     for (const auto& [key, registration] : registrations_) {
@@ -64,21 +60,19 @@ void RegistryWatch::publish() {
         if (registration.modified < seen) continue;
         seen = registration.modified;
         instances[registration->address] = registration->ready;
-        unconfirming.erase(registration->address);
-        if (!registration->confirms) unconfirming.insert(registration->address);
     }
-    discovery_.set_instances(config::DiscoverKind::kRegistry, keys_.service, instances, unconfirming);
+    discovery_.set_instances(config::DiscoverKind::kRegistry, keys_.service, instances);
     has_published_ = true;
-    save(instances, unconfirming);
+    save(instances);
 }
 
-void RegistryWatch::save(const Instances& instances, const std::set<std::string>& unconfirming) {
+void RegistryWatch::save(const Instances& instances) {
     // Do not save an empty list over an earlier one. A failing control plane may let all registrations
     // expire, although their replicas still work.
     if (instances.empty() && saved_) return;
     std::string lines;
     for (const auto& [address, ready] : instances) {
-        if (ready) lines += address + (unconfirming.contains(address) ? "" : kSavedConfirms) + "\n";
+        if (ready) lines += address + "\n";
     }
     if (saved_ == lines) return;
     saved_ = lines;
@@ -88,15 +82,11 @@ void RegistryWatch::save(const Instances& instances, const std::set<std::string>
 void RegistryWatch::publish_saved() {
     Instances instances;
     std::istringstream lines(*saved_);
-    std::set<std::string> unconfirming;
-    for (std::string line; std::getline(lines, line);) {
-        const std::string address = line.substr(0, line.find(' '));
-        instances[address] = true;
-        if (!line.ends_with(kSavedConfirms)) unconfirming.insert(address);
-    }
+    for (std::string line; std::getline(lines, line);)
+        instances[line.substr(0, line.find(' '))] = true;
     log_warning("registry:{} is not responding; using the endpoints from node.state, which may be outdated",
                 keys_.service);
-    discovery_.set_instances(config::DiscoverKind::kRegistry, keys_.service, instances, unconfirming);
+    discovery_.set_instances(config::DiscoverKind::kRegistry, keys_.service, instances);
     has_published_ = true;
 }
 

@@ -4,7 +4,6 @@
 #pragma once
 
 #include <map>
-#include <set>
 #include <string>
 
 #include "control/client/watch.h"
@@ -26,7 +25,7 @@ class RegistryWatch final : private Timer {
     void on_error(const std::string& reason);
     void on_timeout(Instant now) override;
     void publish();
-    void save(const Instances& instances, const std::set<std::string>& unconfirming);
+    void save(const Instances& instances);
     void publish_saved();
 
     uv::Loop& loop_;
@@ -34,8 +33,8 @@ class RegistryWatch final : private Timer {
     VersionFiles& files_;
     const rollout::Keys keys_;
 
-    // The ready replicas as node.state has them, with one address on each line. A word after the address
-    // says that the replica confirms its responses.
+    // The ready replicas as node.state has them, with one address on each line. A stored list may have
+    // a word after an address, which is ignored.
     std::optional<std::string> saved_;
 
     bool has_published_ = false;

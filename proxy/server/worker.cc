@@ -6,6 +6,7 @@
 
 #include "proxy/batch/batch_layer.h"
 #include "proxy/idempotency/idempotency_layer.h"
+#include "proxy/idempotency/key_body.h"
 #include "proxy/idempotency/trial_layer.h"
 #include "proxy/idempotency/user_write_layer.h"
 #include "proxy/layers/buffer_layer.h"
@@ -142,7 +143,7 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
         layer = Ref<Layer>(new IdempotencyLayer(*this, store, std::move(layer)));
     }
     if (route.invalidates) layer = Ref<Layer>(new UserWriteLayer(std::move(layer)));
-    layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
+    layer = Ref<Layer>(new FilterLayer(*this, buffer_key_body, std::move(layer)));
     if (route.to_leader == nullptr) return layer;
     layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader, nullptr)));
     // The BufferLayer goes outside the LeaderLayer, so that the body is buffered before the request takes a

@@ -67,7 +67,7 @@ class AddressCheck {
 
   private:
     bool applies() const {
-        return address_.tls.mode == tls::Mode::kOff && (address_.name || address_.confirms_service());
+        return address_.tls.mode == tls::Mode::kOff && (address_.name || !address_.service.empty());
     }
     void begin();
     void on_name_answered();

@@ -13,46 +13,6 @@ PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
     return nullptr;
 }
 
-// Returns true if another loopback connection may have a large receive buffer. Together, these buffers may
-// use an eighth of the worker's budget. Further connections get a small buffer, so that unread responses stay
-// in the service (docs/limits.md).
-//
-// Idle connections count too, because a burst can fill all their buffers at once. It would be too late to
-// limit the buffers once the burst has begun: both shrinking a large buffer and replacing its connection
-// stall requests.
-bool allows_large_buffer(const PoolContext& context) {
-    constexpr std::size_t kBufferBytes = 2 * uv::TcpStream::kNearUpstreamBuffer;
-    return context.sockets.large_buffers * kBufferBytes < context.loop.budget().worker_share() / 8;
-}
-
-// Such a response costs more with a small buffer than a new connection does.
-bool got_large_response(const PooledConnection& connection) {
-    return connection.response_body_bytes() >= 64 * 1024;
-}
-
-// The idle times limit how often a buffer can change hands, so that clients do not keep taking it from each
-// other. A pinned client would lose its login with its connection.
-bool wastes_large_buffer(const PooledConnection& connection, Instant now) {
-    using namespace std::chrono_literals;
-    if (!connection.in_list() || (connection.client && connection.client->pin_id() != 0)) return false;
-    return now - connection.idle_since() >= (got_large_response(connection) ? 10s : 1s);
-}
-
-// Closes an idle connection of any cluster, so that a new connection can have its large buffer. Returns false
-// if that did not make room.
-bool reclaim_large_buffer(PoolContext& context) {
-    UpstreamSockets& sockets = context.sockets;
-    const Instant now = context.loop.now();
-    if (now < sockets.next_buffer_search) return false;
-    for (const PoolLink<PooledConnection>& link : sockets.with_large_buffer) {
-        if (!wastes_large_buffer(link.connection, now)) continue;
-        link.connection.abandon();
-        return allows_large_buffer(context);
-    }
-    sockets.next_buffer_search = now + std::chrono::milliseconds(100);
-    return false;
-}
-
 }  // namespace
 
 http::ClientStream* Http1Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
@@ -102,7 +62,7 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
     const bool too_small =
         idle->has_small_receive_buffer() && endpoint.may_connect() &&
         (owner == nullptr || owner->pin_id() == 0) &&
-        (allows_large_buffer(context_) || (got_large_response(*idle) && reclaim_large_buffer(context_)));
+        context_.sockets.large_buffers.make_room(context_.loop, LargeBuffers::need_after(*idle));
     if (too_old || too_small) {
         // Close the old connection first, because a server with few workers might not accept the new one
         // while the old one is open.
@@ -127,13 +87,8 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
     connection->client = Ref<Downstream>(owner);
     connection->set_idle_timeout(context_.settings.idle_timeout);
     if (endpoint->local && !endpoint->address.address.is_unix()) {
-        const bool needs_large_buffer = std::exchange(expects_large_response_, false);
-        if (allows_large_buffer(context_) || (needs_large_buffer && reclaim_large_buffer(context_))) {
-            ++context_.sockets.large_buffers;
-            context_.sockets.with_large_buffer.push_back(connection->large_buffer_link);
-        } else {
-            connection->use_small_receive_buffer();
-        }
+        context_.sockets.large_buffers.assign(context_.loop, *connection,
+                                              std::exchange(buffer_need_, LargeBuffers::Need::kLow));
     }
 
     context_.take_slot();
@@ -273,10 +228,8 @@ void Http1Pool::on_connection_gone(http::ClientConnection& gone) {
         --unproven_;
         --connection.endpoint->http1.unproven;
     }
-    if (connection.large_buffer_link.in_list()) --context_.sockets.large_buffers;
-    connection.large_buffer_link.leave_list();
-    if (connection.has_small_receive_buffer() && got_large_response(connection))
-        expects_large_response_ = true;
+    context_.sockets.large_buffers.release(connection);
+    buffer_need_ = std::max(buffer_need_, LargeBuffers::need_after(connection));
     context_.count_closed(*connection.endpoint);
     context_.release_slot();
 }

@@ -75,9 +75,8 @@ class Http1Pool final : private http::ClientOwner {
     std::size_t shared_idle_ = 0;
     std::size_t unproven_ = 0;
 
-    // A connection with a small receive buffer has closed after a large response, so the next new connection
-    // probably needs a large buffer.
-    bool expects_large_response_ = false;
+    // The connections that have closed since the last one was opened show what the next one probably needs.
+    LargeBuffers::Need buffer_need_ = LargeBuffers::Need::kLow;
 
     std::unordered_set<PooledConnection*> canceled_;  // open until their endpoint responds
 };
@@ -97,7 +96,7 @@ class PooledConnection final : public http::ClientConnection {
     std::uint32_t generation = 0;                     // the endpoint's, when opened
     const Instant opened = loop().now();
     bool has_responded = false;
-    PoolLink<PooledConnection> large_buffer_link{*this};  // see UpstreamSockets::with_large_buffer
+    PoolLink<PooledConnection> large_buffer_link{*this};  // see LargeBuffers
 };
 
 }  // namespace outrider::proxy

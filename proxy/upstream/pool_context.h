@@ -13,6 +13,7 @@
 #include "base/ref.h"
 #include "proxy/upstream/downstream.h"
 #include "proxy/upstream/endpoint_picker.h"
+#include "proxy/upstream/large_buffers.h"
 #include "proxy/upstream/pending_queue.h"
 
 namespace outrider::proxy {
@@ -59,12 +60,7 @@ struct UpstreamSockets {
     // Counts all connections, idle ones included. Any thread may read this.
     std::atomic<std::int64_t> open{0};
 
-    // Counts the HTTP/1.1 connections on loopback that have a large receive buffer, idle ones included.
-    std::size_t large_buffers = 0;
-    List<PoolLink<PooledConnection>> with_large_buffer{};  // oldest first
-
-    // After a search of that list has found no unused buffer, the next one waits until this time.
-    Instant next_buffer_search{};
+    LargeBuffers large_buffers{};
 
     // Runs after `open` has counted a new connection, and before that connection takes a file descriptor.
     std::function<void()> on_opening = [] {};

@@ -24,7 +24,7 @@ class Selectors : public testing::Test {
     static config::Selector parsed(const std::string& text) { return *config::parse_hash_key(text); }
     std::string_view key(const std::string& text) { return select_key(parsed(text), one_.context); }
     std::optional<std::string_view> verbatim(const std::string& text) {
-        return select_verbatim(parsed(text), one_.context);
+        return select_scope(parsed(text), one_.context);
     }
 
     config::NodeSettings node_;

@@ -52,8 +52,7 @@ void use(const std::string& payload) {
     static const PeerTls receiver = node_with_secret();
     for (const auto& channel :
          {PeerTls::Channel{}, PeerTls::Channel{PeerTls::Shown::kCertificate, "session"}})
-        require(receiver.check(frame, channel) != PeerTls::Verdict::kAccept,
-                "no frame passes without the secret");
+        require(!receiver.accepts(frame, channel), "no frame passes without the secret");
     if (!frame.has_raft()) return;
     const auto message = from_proto(*frame.mutable_raft(), {1}, {2});
     if (!message) {

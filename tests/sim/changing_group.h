@@ -127,7 +127,7 @@ class ChangingGroup : public Candidates<Election> {
     std::string reload(std::size_t who, const File& file) {
         Machine& machine = machines_[who];
         const Instant now = local(members_[who]);
-        const std::string why = machine.membership->objection(file.members, file.previous, {}, now);
+        const std::string why = machine.membership->objection(file.members, file.previous, now);
         if (!why.empty() || machine.file == file) return why;
 
         note(who, "reloads {%s} {%s}", file.members.text.c_str(), file.previous.text.c_str());

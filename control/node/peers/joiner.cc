@@ -92,10 +92,7 @@ class JoinCall final : public uv::TcpStream {
         proto::Frame frame;
         if (!frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) frame.Clear();
 
-        const PeerTls::Verdict verdict = peer_tls_.check(frame, PeerTls::channel_of(tls_session()));
-        if (verdict == PeerTls::Verdict::kOlderRelease) {
-            end(Error{kPeerIsOlder});
-        } else if (verdict == PeerTls::Verdict::kSecretDiffers || frame.has_reject()) {
+        if (!peer_tls_.accepts(frame, PeerTls::channel_of(tls_session())) || frame.has_reject()) {
             // A peer rejects a join request only if the secrets differ.
             end(Error{kPeerSecretDiffers});
         } else if (frame.has_join_tell()) {

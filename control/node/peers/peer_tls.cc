@@ -78,12 +78,11 @@ void PeerTls::sign(proto::Frame& frame, const Channel& channel) const {
     if (!channel.binding.empty()) frame.set_proofs(frame_proofs(secrets, frame, channel.binding));
 }
 
-PeerTls::Verdict PeerTls::check(const proto::Frame& frame, const Channel& channel) const {
-    if (secrets.empty() || channel.shown == Shown::kKey) return Verdict::kAccept;
-    if (!frame.nonce().empty()) return Verdict::kOlderRelease;
+bool PeerTls::accepts(const proto::Frame& frame, const Channel& channel) const {
+    if (secrets.empty() || channel.shown == Shown::kKey) return true;
     const bool proven = !channel.binding.empty() &&
                         share_a_proof(frame.proofs(), frame_proofs(secrets, frame, channel.binding));
-    return proven || allow_anonymous ? Verdict::kAccept : Verdict::kSecretDiffers;
+    return proven || allow_anonymous;
 }
 
 std::string PeerTls::dns_name(const config::HostPort& peer) const {
@@ -96,8 +95,7 @@ std::string peer_failure_text(tls::Failure failure, bool offered_key) {
     if (offered_key && failure.kind == tls::FailureKind::kAlert) return kPeerSecretDiffers;
     if (offered_key && failure.kind == tls::FailureKind::kClosed) {
         return "the peer closed the connection during the TLS handshake. If it has no secret, give both a "
-               "common control.secret. If it runs Outrider 1.0.0-rc.1 or earlier, restart all nodes together "
-               "with this release (docs/control-plane-operations.md)";
+               "common control.secret";
     }
     return std::string("TLS: ") + failure.reason;
 }

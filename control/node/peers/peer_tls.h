@@ -28,14 +28,7 @@ inline constexpr const char* kPeerSecretDiffers =
     "the control plane's secret is missing or wrong on one of the two nodes: give both a common "
     "control.secret";
 
-inline constexpr const char* kPeerIsOlder =
-    "the peer runs Outrider 1.0.0-rc.1 or earlier, which cannot connect to this release. Stop the `outrider "
-    "exec` programs that elect through this control plane, then restart all nodes together with this release "
-    "(docs/control-plane-operations.md)";
-
 struct PeerTls {
-    enum class Verdict : std::uint8_t { kAccept, kSecretDiffers, kOlderRelease };
-
     // Says what a connection's TLS handshake has shown about the peer.
     enum class Shown : std::uint8_t { kNothing, kKey, kCertificate };
 
@@ -51,7 +44,8 @@ struct PeerTls {
 
     void set_secrets(const std::vector<std::string>& next);
 
-    // Returns the options for inbound connections. They may let plain text pass, which check() then refuses.
+    // Returns the options for inbound connections. They may let plain text pass, which accepts() then
+    // refuses.
     tls::Options to_accept() const;
 
     // Returns at least one way to connect to `peer`. The caller tries the next one if TLS fails. There is one
@@ -62,8 +56,8 @@ struct PeerTls {
     // Adds the proofs of the secrets to an outgoing handshake frame, if the connection needs them.
     void sign(proto::Frame& frame, const Channel& channel) const;
 
-    // Decides whether the sender of a handshake frame knows a common secret, or needs none.
-    Verdict check(const proto::Frame& frame, const Channel& channel) const;
+    // Returns true if the sender of a handshake frame knows a common secret, or needs none.
+    bool accepts(const proto::Frame& frame, const Channel& channel) const;
 
     // Returns the DNS name to look for in the peer's certificate. For an IP address, that is the peer's name
     // in control.peers, or "" if the address is not listed.

@@ -45,9 +45,6 @@ namespace outrider::node {
 
 inline constexpr std::uint32_t kPeerProtocol = 1;
 
-// Each hello announces these bits: client sessions (1) and ContactsRequest (2). 1.0.0-rc.1 requires them.
-inline constexpr std::uint32_t kPeerFeatures = 3;
-
 inline constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
 
 // Bounds the inbound connections that are still in their handshake, and separately those of non-members.

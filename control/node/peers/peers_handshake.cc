@@ -20,7 +20,6 @@ proto::Hello Peers::hello(raft::NodeId to) const {
     out.set_api_address(self_.api_address);
     out.set_to(to.value);
     out.set_log_id(self_.log_id);
-    out.set_knows(kPeerFeatures);
     return out;
 }
 
@@ -32,18 +31,9 @@ void Peers::send_hello(Link& link) {
 
 // Handles a frame on a link that is not open yet. Returns false if the link has ended.
 bool Peers::on_handshake_frame(Link& link, proto::Frame& frame) {
-    switch (self_.tls.check(frame, link.channel())) {
-        case PeerTls::Verdict::kAccept:
-            break;
-        case PeerTls::Verdict::kSecretDiffers:
-            reject(link, kPeerSecretDiffers);
-            return false;
-        case PeerTls::Verdict::kOlderRelease:
-            // Send no Reject, because that release would report it as a wrong secret.
-            if (!link.dialled() && refusals_.allows(loop_.now(), kPeerIsOlder))
-                log_warning("rejected a peer: {}", kPeerIsOlder);
-            link.end(kPeerIsOlder);
-            return false;
+    if (!self_.tls.accepts(frame, link.channel())) {
+        reject(link, kPeerSecretDiffers);
+        return false;
     }
 
     if (frame.has_reject()) {

@@ -27,7 +27,6 @@ TEST(Announcement, FitsIntoTheProposeOfTheLargestGroup) {
     propose.asked_at = Instant::max();
     propose.renews = true;
     propose.announcement = kLongest;
-    EXPECT_LE(encode(propose).size(), 1024U) << "1.0.0-rc.1 drops a longer message";
     propose.previous = ~0ULL;
     propose.settled = true;
     EXPECT_EQ(decode(encode(propose)).value().announcement, kLongest);
@@ -45,7 +44,6 @@ TEST(Announcement, InALeaseBelongsToTheHolderThatWroteIt) {
     nlohmann::json lease = nlohmann::json::parse(encode_lease(record, "ledger"));
     EXPECT_EQ(decode_lease(lease).value().announcement, kLongest);
 
-    // A process that does not know the annotation keeps it, like any other program's.
     lease["spec"]["holderIdentity"] = holder_identity("a", 2);
     EXPECT_EQ(decode_lease(lease).value().announcement, "") << "a predecessor's announcement was used";
 }

@@ -70,14 +70,13 @@ struct Process {
     }
 
     std::string objection(std::string_view members, std::string_view previous = "") const {
-        return membership.objection(list(members), list(previous), running, now);
+        return membership.objection(list(members), list(previous), now);
     }
 
     bool settled() const { return election.electorate().settled; }
 
     Instant now{100s};
     Token stored = 0;
-    MemberStatuses running;
     MembersReport sent;
     Election election;
     Membership membership;
@@ -170,19 +169,6 @@ TEST(Membership, AChangeBeginsOnlyWithAVotingMajorityOfEachList) {
     a.step(kLease);
     a.hear("d", a.report_of("abd", "abc"));
     EXPECT_THAT(a.objection("abd", "abc"), HasSubstr("a majority of previous_members must be voting"));
-}
-
-TEST(Membership, AMemberWithAnOlderReleasePreventsAChange) {
-    Process a("a", "abc");
-    a.hear("b", a.report_of("abc"));
-    a.running = {{"b", {}}, {"c", {}}};
-    EXPECT_THAT(a.objection("abd", "abc"), HasSubstr("c does not support"));
-
-    // The last status of a member that has stopped may be younger than its last report.
-    a.hear("c", a.report_of("abc"));
-    a.step(kLease);
-    a.hear("b", a.report_of("abc"));
-    EXPECT_EQ(a.objection("abd", "abc"), "");
 }
 
 TEST(Membership, TheOldListStaysUntilNoRunningMemberNeedsIt) {

@@ -195,7 +195,6 @@ class NodeAmongPeers : public testing::Test {
         hello.set_node_id(node_id_of(identity_.cluster_id, name).value);
         hello.set_name(name);
         hello.set_log_id(log);
-        hello.set_knows(kPeerFeatures);
         return out;
     }
     static proto::Frame ask_for_vote(std::uint64_t term) {

@@ -11,7 +11,6 @@ namespace {
 using Secrets = std::vector<std::string>;
 using Modes = std::vector<tls::Mode>;
 using Channel = PeerTls::Channel;
-using Verdict = PeerTls::Verdict;
 
 const Channel kPlain{};
 const Channel kCertified{PeerTls::Shown::kCertificate, "session"};
@@ -58,34 +57,26 @@ TEST(PeerTls, TheSecretDoesNotReplaceARequiredCertificate) {
 
 TEST(PeerTls, ACertificateDoesNotReplaceTheSecret) {
     const PeerTls node = node_with({"a", "b\n"});
-    EXPECT_EQ(node.check(hello_from(node_with({"c", "b"})), kCertified), Verdict::kAccept);
-    EXPECT_EQ(node.check(hello_from(node_with({"c"})), kCertified), Verdict::kSecretDiffers);
-    EXPECT_EQ(node.check(hello_from(node_with({})), kCertified), Verdict::kSecretDiffers);
+    EXPECT_TRUE(node.accepts(hello_from(node_with({"c", "b"})), kCertified));
+    EXPECT_FALSE(node.accepts(hello_from(node_with({"c"})), kCertified));
+    EXPECT_FALSE(node.accepts(hello_from(node_with({})), kCertified));
 
     proto::Frame changed = hello_from(node);
     changed.mutable_hello()->set_node_id(8);
-    EXPECT_EQ(node.check(changed, kCertified), Verdict::kSecretDiffers);
+    EXPECT_FALSE(node.accepts(changed, kCertified));
 }
 
 TEST(PeerTls, AProofIsUselessOnAnotherConnection) {
     const PeerTls node = node_with({"a"});
-    EXPECT_EQ(node.check(hello_from(node), {PeerTls::Shown::kCertificate, "another"}),
-              Verdict::kSecretDiffers);
+    EXPECT_FALSE(node.accepts(hello_from(node), {PeerTls::Shown::kCertificate, "another"}));
 }
 
 TEST(PeerTls, PlainTextCarriesNoProofAndPassesOnlyWithAllowAnonymous) {
     PeerTls node = node_with({"a"});
     EXPECT_EQ(hello_from(node, kPlain).proofs(), "");
-    EXPECT_EQ(node.check(hello_from(node), kPlain), Verdict::kSecretDiffers);
+    EXPECT_FALSE(node.accepts(hello_from(node), kPlain));
     node.allow_anonymous = true;
-    EXPECT_EQ(node.check(hello_from(node_with({})), kPlain), Verdict::kAccept);
-}
-
-TEST(PeerTls, ANonceRevealsAnOlderRelease) {
-    proto::Frame frame = hello_from(node_with({}));
-    frame.set_nonce(std::string(16, 'n'));
-    for (const Channel& channel : {kPlain, kCertified})
-        EXPECT_EQ(node_with({"a"}).check(frame, channel), Verdict::kOlderRelease);
+    EXPECT_TRUE(node.accepts(hello_from(node_with({})), kPlain));
 }
 
 // Nodes of other releases derive the same keys and proofs.

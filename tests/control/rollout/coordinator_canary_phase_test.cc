@@ -253,7 +253,7 @@ TEST(CanaryPhase, HasALeaderOfEachChangedGroupAsACanary) {
         join_group(report, "a", "1");
         join_group(report, "b", "2");
         if (report.process == "3") report.health.leads = {"another"};
-        // This leader runs an older release.
+        // Another sidecar's report is enough to show that the group changes.
         if (report.process == "2") report.changed_groups.clear();
     };
     EXPECT_THAT(rollout.canaries(), ElementsAre("1", "2"));

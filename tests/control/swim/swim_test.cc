@@ -50,21 +50,6 @@ TEST(Swim, ARefusalNeedsASecondWitnessUnlessThereAreTwoMembers) {
     }
 }
 
-TEST(Swim, RestoresAConfirmationFlagThatARelayHasDropped) {
-    Swim swim = one_of(3);
-    Member record = member(2);
-    record.confirms = true;
-    swim.on_message({}, {.kind = Kind::kNews, .members = {record}}, {});
-    EXPECT_TRUE(swim.living().find(record.id)->confirms);
-
-    record.confirms = false;
-    record.ready = true;
-    ++record.incarnation;
-    swim.on_message({}, {.kind = Kind::kNews, .members = {record}}, {});
-    EXPECT_TRUE(swim.living().find(record.id)->ready);
-    EXPECT_TRUE(swim.living().find(record.id)->confirms);
-}
-
 TEST(Swim, AcksByTcpAloneAreReportedAndStartFullExchanges) {
     Swim swim = one_of(3);
     std::size_t exchanges = 0;

@@ -56,15 +56,15 @@ TEST(MemberCredentials, AKeyFitsOneMemberOfOneGroup) {
 TEST(MemberCredentials, NeitherAMismatchNorAnUnknownAnnouncementLeadsToPlainText) {
     EXPECT_FALSE(connects(credentials({kOld}), credentials({kNew})));
     EXPECT_TRUE(reach(credentials({kOld}), "?").value().key);
+    EXPECT_TRUE(reach(credentials({kOld}), "").value().key);
     EXPECT_FALSE(reach(credentials({}), credentials({kOld}).announcement()));
 }
 
-TEST(MemberCredentials, PlainTextIsConfirmedUnlessNothingIsAnnounced) {
+TEST(MemberCredentials, EitherMemberCanAskForPlainText) {
     const MemberCredentials off = credentials({kOld}, "ledger", tls::Mode::kOff);
-    const MemberEndpoint confirming{.address = {"10.0.0.1", 80}, .confirms = true};
-    EXPECT_EQ(reach(credentials({kOld}), off.announcement()), confirming);
-    EXPECT_EQ(reach(off, credentials({kOld}).announcement()), confirming);
-    EXPECT_EQ(reach(credentials({kOld}), ""), MemberEndpoint{.address = confirming.address});
+    const MemberEndpoint plain{.address = {"10.0.0.1", 80}};
+    EXPECT_EQ(reach(credentials({kOld}), off.announcement()), plain);
+    EXPECT_EQ(reach(off, credentials({kOld}).announcement()), plain);
 }
 
 TEST(MemberCredentials, FollowsTheSecretOfALease) {
