@@ -269,12 +269,3 @@ def test_a_node_rejects_its_own_reflected_handshake():
          node_whose_peer_is_at(mirror.port, own_port) as one:
         one.wait_for_log("has the same id as core-0")
         assert one.metric("outrider_control_peers_connected") == 0
-
-
-def test_a_node_says_how_to_upgrade_a_peer_of_an_older_release():
-    hello_with_a_nonce = peer_frame(b"\x0a\x02\x08\x01" + b"\xa2\x01\x10" + b"n" * 16)
-    with node_whose_peer_is_at(free_port(), free_port()) as one, \
-         socket.create_connection(("127.0.0.1", one.peer_port), DEADLINE) as older:
-        older.sendall(hello_with_a_nonce)
-        assert older.recv(1 << 16) == b""
-        one.wait_for_log("then restart all nodes together")

@@ -58,19 +58,19 @@ class Fleet:
         self.ledger = stack.enter_context(callee("ledger", self.ledger_app.port))
         self.mail = stack.enter_context(callee("mail", self.mail_app.port))
 
-    def register(self, prefix, port, confirms=True):
+    def register(self, prefix, port):
         self.control_plane.put(f"{prefix}registry/ledger/at-{port}",
                                json.dumps({"process": str(port), "address": f"127.0.0.1:{port}",
-                                           "ready": True, **({"confirms": True} if confirms else {})}))
+                                           "ready": True}))
 
     @contextlib.contextmanager
-    def shop(self, *ports, routed=None, more="", itself=False, confirms=True, **keys):
+    def shop(self, *ports, routed=None, more="", itself=False, **keys):
         """Yields a calling sidecar whose registry lists `ports`. By default, these are the ports of the mail
         service and the ledger."""
         prefix = f"test-{next(NUMBERS)}/"
         ports = ports or (self.mail.port, self.ledger.port)
         for port in ports:
-            self.register(prefix, port, confirms)
+            self.register(prefix, port)
         keys = {"balance": "round-robin", "limits": {"hold": "0s"}, **keys}
         with Sidecar(toml_table("[node]", {"service": "shop"}) + tls_section(WEB.directory) + more
                      + toml_table("[control]",
@@ -316,22 +316,8 @@ def test_a_sidecar_confirms_its_own_responses_whatever_its_header_rules_say(flee
             assert not ledger.get(target).all(FIELD)
 
 
-def test_a_sidecar_that_has_not_announced_confirmations_need_not_send_them(fleet):
-    with app(script=welcome) as older, fleet.shop(older.port, confirms=False) as shop:
-        assert send(shop, json_bytes(b"x")).body == b"welcome"
-
-
-def test_a_sidecar_announces_confirmations_in_the_registry(fleet):
-    control = toml_table("[control]", {"endpoints": [fleet.control_plane.endpoints], "prefix": "announced/"})
-    node = toml_table("[node]", {"name": "a", "service": "ledger"})
-    with Sidecar(node + control + route(respond={"body": "a"})):
-        registration = wait_until(lambda: fleet.control_plane.get("announced/registry/ledger/a"))
-        assert json.loads(registration)["confirms"] is True
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("confirms, status", [(True, 503), (False, 200)])
-def test_saved_endpoints_keep_what_they_have_announced(fleet, tmp_path, confirms, status):
+def test_saved_endpoints_must_confirm_too(fleet, tmp_path):
     def shop(control_plane):
         return Sidecar(toml_table("[node]", {"service": "shop", "state": str(tmp_path)})
                        + toml_table("[control]", {"endpoints": [control_plane], "prefix": prefix})
@@ -339,17 +325,18 @@ def test_saved_endpoints_keep_what_they_have_announced(fleet, tmp_path, confirms
 
     prefix = f"test-{next(NUMBERS)}/"
     with app(script=welcome) as server:
-        fleet.register(prefix, server.port, confirms)
+        fleet.register(prefix, server.port)
         saved = tmp_path / "endpoints.ledger"
         with shop(fleet.control_plane.endpoints):
             wait_until(lambda: saved.exists() and str(server.port) in saved.read_text(), what="the list")
         with shop(f"127.0.0.1:{free_port()}") as restarted:
             restarted.wait_for_log("using the endpoints from node.state")
-            assert send(restarted, json_bytes(b"x")).status == status
+            assert send(restarted, json_bytes(b"x")).status == 503
+        assert server.heads and only_probes(server)
 
 
 @pytest.mark.slow
-def test_gossip_announces_confirmations():
+def test_endpoints_from_gossip_must_confirm_too():
     with gossip_group.running() as start:
         ledger = start(gossip_group.Member("ledger-0"))
         shop = start(gossip_group.Member("shop-0", [ledger], service="shop"))
@@ -409,14 +396,17 @@ def test_another_proxy_gets_a_large_body_and_passes_on_no_refusal(fleet):
     sidecar. Another proxy never sends one, but must still get the body. That proxy adds Via to its service's
     421, which shows that the 421 is not a refusal."""
     def proxy(exchange):
+        if exchange.request.target == b"*":
+            return exchange.reply(fields=[(b"Outrider-Service", b"confirmed")])
+        posts.append(exchange.request)
         exchange.reply(421, exchange.read_body(), [*REFUSAL, (b"Via", b"1.1 ledger-0")])
 
-    with app(script=proxy) as server, \
-            fleet.shop(server.port, confirms=False, limits={"hold": "5s"}) as shop, \
+    posts = []
+    with app(script=proxy) as server, fleet.shop(server.port, limits={"hold": "5s"}) as shop, \
             RawClient(shop.port) as client:
         for _ in range(2):
             response = ask(client, method="POST", body=LARGE)
             assert (response.status, response.body == LARGE, response.all(FIELD)) == (421, True, [])
-        assert [head.all(FIELD) for head in server.heads] == [[b"ledger"]] * 2
+        assert [head.all(FIELD) for head in posts] == [[b"ledger"]] * 2
         # Only the first request on a connection asks for the go-ahead.
-        assert [bool(head.all("outrider-go-ahead")) for head in server.heads] == [True, False]
+        assert [bool(head.all("outrider-go-ahead")) for head in posts] == [True, False]

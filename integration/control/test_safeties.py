@@ -8,7 +8,7 @@ import signal
 
 import pytest
 
-from harness import clock, not_applicable, toml_table
+from harness import not_applicable, toml_table
 from harness.clock import DEADLINE
 from harness.control.coordination import KINDS, plain, under
 from harness.control.service import POLL_INTERVAL, Service, says
@@ -146,18 +146,23 @@ def test_no_secret_reaches_the_control_plane_or_a_message(service):
 
 @pytest.mark.slow
 @pytest.mark.skipif(is_sanitized(), reason=not_applicable("it measures CPU time"))
-def test_a_check_of_1500_routes_takes_under_a_second(service):
+def test_the_cost_of_a_check_is_linear_in_the_routes(service):
     def main_thread_seconds():
         pid = sidecar.child.pid
         with open(f"/proc/{pid}/task/{pid}/schedstat", encoding="ascii") as file:
             return int(file.read().split()[0]) / 1e9
 
+    def seconds_per_route(routes):
+        service.apply("".join(routes) + cluster("app", 9), "--now").ends(0)
+        before = main_thread_seconds()
+        service.apply("".join(routes[-1:] + routes[:-1]) + cluster("app", 9), "--dry-run").ends(0)
+        seconds = main_thread_seconds() - before
+        print(f"the check of {len(routes)} routes took {seconds:.3f} s of CPU")
+        return seconds / len(routes)
+
     tenants = [route(f"t{i}", cluster="app", match={"headers": {"X-Tenant": str(i)}}, callers=[f"t{i}"],
                      idempotency={"store": "keys"}) for i in range(1500)]
-    sidecar = start_without_application(service, "".join(tenants) + cluster("app", 9) + STORE)
-    service.apply("".join(tenants) + cluster("app", 9), "--now").ends(0)
-    before, began = main_thread_seconds(), clock.now()
-    service.apply("".join(tenants[-1:] + tenants[:-1]) + cluster("app", 9), "--dry-run").ends(0)
-    seconds = main_thread_seconds() - before
-    print(f"the check took {seconds:.2f} s of CPU, and the command {clock.now() - began:.2f} s")
-    assert seconds < 1
+    sidecar = start_without_application(service, "".join(tenants[:75]) + cluster("app", 9) + STORE)
+    few, many = seconds_per_route(tenants[:75]), seconds_per_route(tenants)
+    # Comparing each route with every other one would give a ratio of up to 20.
+    assert many / few < 4

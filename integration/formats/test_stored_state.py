@@ -1,4 +1,4 @@
-"""This version can read what 1.0.0-rc.1 kept about config versions, leadership and endpoints.
+"""This version can read what an earlier release kept about config versions, leadership and endpoints.
 
 The archive state-1.0.tar.gz never changes. Running this file with PYTHONPATH=integration wrote it, while
 OUTRIDER_BIN named the program of that release. It has these parts:
@@ -121,7 +121,12 @@ def test_a_group_continues_above_its_stored_fencing_token(stored):
     assert token > int((stored / "tokens/last-used").read_text())
 
 
-def test_a_caller_uses_its_stored_endpoints_without_the_control_plane(stored):
+@pytest.mark.parametrize("word", ["", " confirms"])
+def test_a_caller_uses_its_stored_endpoints_without_the_control_plane(stored, word):
+    """1.0.0-rc.2 wrote `word` after each address."""
+    saved = stored / "endpoints/state/endpoints.ledger"
+    prefix, *addresses = saved.read_text().split()
+    saved.write_text(prefix + "\n" + "".join(f"{address}{word}\n" for address in addresses))
     with Service(OutriderCluster(1)) as service:
         caller = service.new("shop-0", CALLER, "shop")
         shutil.copytree(stored / "endpoints/state", caller.state)

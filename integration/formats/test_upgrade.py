@@ -1,6 +1,6 @@
-"""Upgrades from the previous release under load, by the steps of docs/upgrades.md and the changelog.
+"""Upgrades from 1.0.0-rc.2 under load, by the steps of docs/upgrades.md and the changelog.
 
-OUTRIDER_PREVIOUS_BIN names the program of the previous release. `.ci/release upgrade` builds that program.
+OUTRIDER_PREVIOUS_BIN names the program of that release. `.ci/release upgrade` builds that program.
 A `memory` store has no test here, because any restart empties it.
 """
 import collections
@@ -22,7 +22,7 @@ from harness import not_applicable, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster, b64
-from harness.control.gossip_group import KEY, Member, agree, running
+from harness.control.gossip_group import Member, agree, running
 from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.control.rolling import RollingRestarts
 from harness.control.service import Service, SigningKey, says
@@ -37,6 +37,7 @@ from harness.leadership.notes import notes
 from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.traffic.resilience import closes
+from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
@@ -44,6 +45,12 @@ CLIENTS = 8
 DEPLOYMENT = pathlib.Path(__file__).parents[1] / "kubernetes/deployment.yaml"
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime,
               pytest.mark.skipif(not PREVIOUS, reason=not_applicable("OUTRIDER_PREVIOUS_BIN is not set"))]
+
+
+def test_the_previous_program_is_not_a_build_of_this_tree():
+    """Builds after a release report its version too, so only a missing command tells them apart."""
+    assert run("version", executable=PREVIOUS).stdout == "1.0.0-rc.2\n"
+    assert "trial" not in run("keys", "--help", executable=PREVIOUS).stdout
 
 
 class Shop:
@@ -183,6 +190,40 @@ def test_upgrade_duplicates_no_payment(kind, on_unknown):
         assert store_page(replicas[0])["identity"] == identity
 
 
+@pytest.mark.parametrize("kind", ["redis", "redis-cluster", "redis-sentinel"])
+def test_sidecars_of_both_releases_never_execute_each_others_keys(kind):
+    """In the middle of a rolling upgrade, each request reaches both releases, in either order or at once.
+    One of the two may have a refreshed token."""
+    def send(sidecar, key, user):
+        response = post_as(sidecar, key, user, body=key.encode())
+        assert response.status in (409, 503) or (response.status, response.body) == (200, key.encode())
+        return response.status
+
+    def pay_through_both(key, turn):
+        order = [old, new] if turn % 2 else [new, old]
+        users = ["ann", "ann" if turn // 2 % 2 else "refreshed"]
+        results = list((racers.map if turn // 4 % 2 else map)(send, order, [key] * 2, users))
+        assert 200 in results, results
+        statuses.update(results)
+        payer_of[key] = users[results.index(200)]
+
+    statuses, payer_of = collections.Counter(), {}
+    with shared_store(kind) as store, app(script=(shop := Shop(store))) as service, \
+            contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(2 * CLIENTS) as racers:
+        old, new = (Sidecar(keyed_body(service.port) + store.table()) for _ in range(2))
+        old.program = PREVIOUS
+        for sidecar in old, new:
+            stack.callback(sidecar.kill)
+            sidecar.start()
+            wait_until(lambda: store_page(sidecar).get("identity"), what="the store")
+        with Payers(pay_through_both) as payers:
+            for _ in range(3):
+                payers.await_payments()
+        print(dict(statuses))
+        assert {send(new, key, user) for key, user in payer_of.items()} == {200}
+        assert collections.Counter(shop.executed) == {key.encode(): 1 for key in payers.paid}
+
+
 def test_clients_that_retry_are_charged_once_while_a_sidecar_with_a_log_is_upgraded():
     def pay_twice(key, _):
         for _ in range(2):
@@ -253,16 +294,43 @@ def test_a_mixed_fleet_takes_each_signed_rollout_through_its_canary_phase(tmp_pa
         roll_out("signed by the previous release")
 
 
+def test_an_unsigned_version_is_signed_before_the_upgrade_and_reaches_a_new_sidecar():
+    with Service(OutriderCluster(1)) as service:
+        key, service.ctl_program = service.key, PREVIOUS
+        service.sidecars = [service.new(f"ledger-{number}") for number in range(2)]
+        for sidecar in service.sidecars:
+            sidecar.program, sidecar.rollout_keys = PREVIOUS, ""
+            sidecar.start()
+        service.registered()
+        service.key = None
+        service.apply(says("rolled out"), "--now").ends(0)
+
+        service.key = key
+        service.apply(says("rolled out"), "--now", *key.option).ends(0)
+        for sidecar in service.sidecars:
+            with service.traffic([one for one in service.sidecars if one is not sidecar]) as statuses:
+                sidecar.control += f'rollout_keys = ["{key.public}"]\n'
+                restart_with(sidecar, PROGRAM)
+                service.registered()
+                wait_until(lambda: statuses, what="a request")
+            assert set(statuses) == {200} and service.words() == {"rolled out": 2}
+        service.sidecars.append(service.new("added").start())
+        service.registered()
+        assert service.words() == {"rolled out": 3}
+
+
 def test_a_new_setting_is_refused_while_the_previous_release_is_registered():
     with app() as shop, Service(OutriderCluster(1)) as service:
         old, new = service.sidecars = [service.new("old"), service.new("new")]
         old.program = PREVIOUS
-        old.start()
-        new.start()
+        for sidecar in old, new:
+            sidecar.routes += toml_table("[store.keys]", {"kind": "memory"})
+            sidecar.start()
         service.registered()
-        text = (route("app", match={"path": "/app"}, cluster="app") + says("changed")
-                + cluster("app", shop.port, pipelining={"trust_order": True}))
-        service.apply(text, "--now").ends(1, "old", "trust_order")
+        text = (route("app", match={"path": "/app"}, cluster="app",
+                      idempotency={"store": "keys", "enforce": False})
+                + says("changed") + cluster("app", shop.port))
+        service.apply(text, "--now").ends(1, "old", "enforce")
         assert service.words() == {"own": 2}
 
         # If the operator overrides that refusal, the old sidecar stops serving after its next restart.
@@ -273,27 +341,13 @@ def test_a_new_setting_is_refused_while_the_previous_release_is_registered():
         assert old.fetch("/", old.port)[0] == 503
 
 
-def test_gossip_works_across_releases_with_a_trailing_newline_in_the_key():
-    with running() as start:
-        old = Member("old", keys=[KEY + "\n"])
-        old.program = PREVIOUS
-        agree([start(old), start(Member("new", [old], keys=[KEY + "\n"]))])
-
-
 @pytest.mark.parametrize("mode", ["off", "mutual"])
-def test_nodes_with_a_secret_keep_their_data_when_they_restart_together(mode):
+@pytest.mark.parametrize("secret", [{}, {"secret": CONTROL_SECRET}], ids=["no secret", "secret"])
+def test_nodes_stay_connected_and_keep_their_data_through_a_rolling_upgrade_and_a_rollback(mode, secret):
     def contents(node):
         return node.call("/kv/range", {"key": b64("a"), "range_end": b64("z")})["kvs"]
 
-    def restart(nodes, program):
-        for node in nodes:
-            node.stop_keeping_data()
-            node.program = program
-        for node in nodes:
-            node.start()
-
-    control_plane = ControlPlane(3, TlsNode, tls=mode, secret=CONTROL_SECRET, snapshot_entries=100)
-    first, *others = control_plane.nodes
+    control_plane = ControlPlane(3, TlsNode, tls=mode, snapshot_entries=100, **secret)
     for node in control_plane.nodes:
         node.program = PREVIOUS
     try:
@@ -305,70 +359,57 @@ def test_nodes_with_a_secret_keep_their_data_when_they_restart_together(mode):
         stored = contents(leader)
         assert len(stored) == 121
 
-        # A rolling update stalls at its first node, which says what to do.
-        restart([first], PROGRAM)
-        first.wait_for_log("then restart all nodes together")
-        assert first.get("/ready")[0] == 503 and contents(control_plane.leader(others)) == stored
-
-        for program in PROGRAM, PREVIOUS:
-            restart(control_plane.nodes, program)
-            control_plane.leader()
-            assert all(contents(node) == stored for node in control_plane.nodes)
-            first.put("written by", str(program))
-            stored = contents(first)
-    finally:
-        control_plane.stop()
-
-
-@pytest.mark.parametrize("mode", ["off", "mutual"])
-def test_nodes_without_a_secret_stay_connected_during_a_rolling_upgrade(mode):
-    control_plane = ControlPlane(3, TlsNode, tls=mode)
-    for node in control_plane.nodes:
-        node.program = PREVIOUS
-    try:
-        for node in control_plane.start().nodes:
+        for program, node in itertools.product([PROGRAM, PREVIOUS], control_plane.nodes):
             node.stop_keeping_data()
-            node.program = PROGRAM
+            node.program = program
             node.start()
             wait_until(lambda: all(one.metric("outrider_control_peers_connected") == 2
                                    for one in control_plane.nodes), DEADLINE, "all connections")
+            assert all(contents(one) == stored for one in control_plane.nodes)
             node.put("last", node.node_name)
             assert all(one.range("last") == {"last": node.node_name} for one in control_plane.nodes)
+            stored = contents(node)
     finally:
         control_plane.stop()
 
 
 def test_no_write_fails_if_the_control_plane_is_upgraded_first_and_downgraded_last():
-    # Restarting all nodes takes about 8 s. As the changelog warns, a shorter lease can lapse meanwhile.
-    with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}, PREVIOUS,
-                         lease=30) as system:
-        system.restart_nodes_together()
+    with RollingRestarts(ControlPlane(secret=CONTROL_SECRET), {"secret": CONTROL_SECRET}, PREVIOUS) as system:
+        system.restart_nodes()
         system.restart_sidecars()
         system.switch_ctl(CONTROL_SECRET)
 
         system.restart_sidecars(PREVIOUS)
-        system.restart_nodes_together(PREVIOUS)
+        system.restart_nodes(PREVIOUS)
 
 
 @pytest.fixture(params=["members", "outrider", pytest.param("etcd", marks=pytest.mark.needs("etcd")),
                         pytest.param("kubernetes", marks=pytest.mark.needs("kube-apiserver"))])
-def group(request):
-    """Yields a group whose members run the previous release, on each backend."""
-    with contextlib.ExitStack() as stack:
-        if request.param == "kubernetes":
-            namespace = stack.enter_context(ApiServer()).namespace()
-            # The first leader would otherwise wait for a whole lease.
-            namespace.server.put(namespace.path("leases", "ledger"), {
-                "metadata": {"name": "ledger"}, "spec": {"holderIdentity": "x", "leaseDurationSeconds": 1}})
-            role = [rule("leases", "get,watch,create,update", "ledger")]
-            backend = {"kubernetes": namespace.service_account("ledger", role)}
-        else:
-            (kind,) = (one for one in (MEMBERS, OUTRIDER_NODE, ETCD_NODE) if one.name == request.param)
-            backend = {"control_plane": stack.enter_context(kind.running())}
-        group = Group(lease=None, hold="20s", health=DEFAULT_CHECK, **backend)
-        for sidecar in group.sidecars:
-            sidecar.program = PREVIOUS
-        yield stack.enter_context(group)
+def backend(request):
+    """Yields the arguments that make a Group or a ColdGroup use each election backend."""
+    if request.param == "kubernetes":
+        with ApiServer() as server:
+            namespace = server.namespace()
+            for name in "ledger", "app":
+                # The first leader would otherwise wait for a whole lease.
+                server.put(namespace.path("leases", name), {
+                    "metadata": {"name": name}, "spec": {"holderIdentity": "x", "leaseDurationSeconds": 1}})
+            role = [rule("leases", "get,watch,create,update", name) for name in ("ledger", "app")]
+            yield {"kubernetes": namespace.service_account("ledger", role)}
+    else:
+        (kind,) = (one for one in (MEMBERS, OUTRIDER_NODE, ETCD_NODE) if one.name == request.param)
+        with kind.running() as control_plane:
+            yield {"control_plane": control_plane}
+
+
+@pytest.fixture
+def group(backend):
+    """Yields a group whose members run the previous release."""
+    group = Group(lease=None, hold="20s", health=DEFAULT_CHECK, **backend)
+    for sidecar in group.sidecars:
+        sidecar.program = PREVIOUS
+    with group:
+        yield group
 
 
 def replace_member(group, sidecar, program):
@@ -379,7 +420,7 @@ def replace_member(group, sidecar, program):
 
 
 # The members of a Kubernetes Lease do not know each other, so a transfer cannot name its target.
-@pytest.mark.parametrize("group", ["members", "outrider"], indirect=True)
+@pytest.mark.parametrize("backend", ["members", "outrider"], indirect=True)
 def test_each_member_of_a_mixed_group_can_lead(group):
     for sidecar in group.sidecars:
         replace_member(group, sidecar, PROGRAM)
@@ -421,7 +462,6 @@ def test_no_write_fails_or_runs_twice_while_a_group_is_upgraded_and_rolled_back(
         group.written.clear()
 
 
-@pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)
 def test_a_singleton_runs_once_and_keeps_its_data_through_an_upgrade_and_a_rollback(backend):
     def write(member):
         written.append(b"%d" % len(written))
@@ -441,32 +481,77 @@ def test_a_singleton_runs_once_and_keeps_its_data_through_an_upgrade_and_a_rollb
         wait_until(lambda: member.admin("/ready").status == 200, what="a ready member")
 
     written = []
-    with backend.running() as control_plane:
-        group = ColdGroup(notes, control_plane=control_plane, lease="5s")
-        for member in group.members:
-            member.program = member.wrapper.outrider = PREVIOUS
-        with group, concurrent.futures.ThreadPoolExecutor() as pool:
-            for program in [PROGRAM] * 3 + [PREVIOUS] * 3:
-                due = next(one for one in (group.leader(), *group.members) if one.program != program)
-                other = next(one for one in group.members if one is not due)
-                writer = pool.submit(write_until, ended := threading.Event(), other)
-                try:
-                    replace(due, program)
-                finally:
-                    ended.set()
-                writer.result()
-                write(due)
+    group = ColdGroup(notes, lease="5s", **backend)
+    for member in group.members:
+        member.program = member.wrapper.outrider = PREVIOUS
+    with group, concurrent.futures.ThreadPoolExecutor() as pool:
+        for program in [PROGRAM] * 3 + [PREVIOUS] * 3:
+            due = next(one for one in (group.leader(), *group.members) if one.program != program)
+            other = next(one for one in group.members if one is not due)
+            writer = pool.submit(write_until, ended := threading.Event(), other)
+            try:
+                replace(due, program)
+            finally:
+                ended.set()
+            writer.result()
+            write(due)
 
 
-def test_callers_and_callees_of_both_releases_work_together():
-    with running() as start:
-        old = Member("old")
-        old.program = PREVIOUS
-        members = [start(old), start(Member("new", [old]))]
-        agree(members)
-        for member in members:
-            wait_until(lambda: member.reached() == ["new", "old"], what="both endpoints")
-            assert not any(member.get(host="call").all("outrider-service") for _ in range(2))
+@pytest.mark.parametrize("source", ["gossip", "registry"])
+def test_callers_that_are_upgraded_first_keep_away_from_a_server_without_a_sidecar(source):
+    """A caller of the previous release reaches a new sidecar, but does not check its address."""
+    def member(name, service, program):
+        one = Member(name, members[:1], service)
+        one.program = program
+        if source == "registry":
+            one.body = (one.body.replace("gossip:", "registry:")
+                        + toml_table("[control]", {"endpoints": [control_plane.endpoints]}))
+            one.gossip = None
+        members.append(start(one))
+        return one
+
+    def await_callees(*names):
+        for caller in callers:
+            wait_until(lambda: len(caller.endpoints()) == len(names), what="the endpoints")
+            wait_until(lambda: caller.reached() == list(names), what="responses of all endpoints")
+
+    def assert_another_server_gets_no_request(callee, caller):
+        callee.child.kill()
+        callee.child.wait()
+        with ScriptedUpstream(port=callee.port) as server:
+            for _ in callees:
+                assert caller.get(host="call", method="POST", body=b"x").status == 200
+            assert server.heads and {head.method for head in server.heads} == {b"OPTIONS"}
+
+    members = []
+    with OutriderCluster(1) as control_plane, running() as start:
+        callers = [member("shop-0", "shop", PREVIOUS), member("shop-1", "shop", PROGRAM)]
+        callees = [member(f"ledger-{number}", "ledger", program)
+                   for number, program in enumerate([PREVIOUS, PREVIOUS, PROGRAM, PROGRAM])]
+        if source == "gossip":
+            agree(members)
+        # Each release reaches both releases.
+        await_callees(*(callee.member for callee in callees))
+        assert not any(caller.get(host="call").all("outrider-service") for caller in callers for _ in callees)
+        for callee in callees[0], callees[2]:
+            assert_another_server_gets_no_request(callee, callers[1])
+
+
+def test_a_caller_starts_from_the_endpoints_that_the_previous_release_saved():
+    with Service(OutriderCluster(1)) as service:
+        callee = service.new("ledger-0")
+        caller = service.new("shop-0",
+                             route(cluster="ledger") + cluster("ledger", discover="registry:ledger"), "shop")
+        for sidecar in callee, caller:
+            sidecar.program = PREVIOUS
+            sidecar.start()
+        saved = caller.state / "endpoints.ledger"
+        wait_until(lambda: saved.exists() and " confirms" in saved.read_text(), what="the saved list")
+        caller.end()
+        caller.cut()
+        caller.program = PROGRAM
+        caller.start().wait_for_log("using the endpoints from node.state")
+        wait_until(lambda: caller.word() == "own", what="the callee's response")
 
 
 @pytest.mark.parametrize("flags", [

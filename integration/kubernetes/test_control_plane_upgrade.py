@@ -1,4 +1,4 @@
-"""Follows docs/control-plane-operations.md on Kubernetes, with the Helm chart and with the manifests.
+"""Upgrades the control plane on Kubernetes by changing its image, as docs/control-plane-operations.md says.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release.
 """
@@ -10,7 +10,6 @@ import pytest
 
 from harness import not_applicable
 from harness.built import PROGRAM
-from harness.guide_text import Section
 from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
 from harness.sidecar import ConfigText, wait_until
 
@@ -32,9 +31,8 @@ backend = "control"
 standby = "cold"
 secret = "${SECRET}"
 """
-# The program needs a second to save, so the journal shows whether it was killed.
-WORK = """trap 'sleep 1; echo saved >>/journal/lines; exit' TERM
-echo started >>/journal/lines
+# The journal shows whether the program was restarted.
+WORK = """echo started >>/journal/lines
 while :; do sleep 0.1; done"""
 
 
@@ -60,11 +58,9 @@ def worker(journal):
 
 
 @pytest.mark.parametrize("with_helm", [True, False], ids=["chart", "manifests"])
-def test_the_nodes_are_upgraded_and_rolled_back_and_the_program_saves(tmp_path, with_helm):
-    commands = Section("control-plane-operations", "Upgrade from 1.0.0-rc.1 or earlier").commands
-    commands = [line for line in commands if line.startswith(("kubectl", "helm"))]
-    assert len(commands) == 12
-    upgrade = commands[:6] if with_helm else commands[6:]
+def test_the_nodes_are_upgraded_and_rolled_back_while_a_program_keeps_running(tmp_path, with_helm):
+    upgrade = ("helm upgrade outrider-control deploy/helm/outrider-control --reuse-values "
+               f"--set image={REGISTRY}:VERSION" if with_helm else "kubectl apply -k deploy/kubernetes")
     shutil.copytree(REPOSITORY / "deploy", tmp_path / "deploy")
     kustomization = tmp_path / "deploy/kubernetes/kustomization.yaml"
     original = ConfigText(kustomization.read_text()).replace("newName: outrider", f"newName: {REGISTRY}")
@@ -89,11 +85,6 @@ def test_the_nodes_are_upgraded_and_rolled_back_and_the_program_saves(tmp_path, 
             return run(f"outrider ctl --endpoints {host}:{port} {words} "
                        "--secret-file outrider-secrets/control.secret")
 
-        def await_journal(restarts):
-            wanted = ["started", *["saved", "started"] * restarts]
-            wait_until(lambda: len(journal.read_text().split()) >= len(wanted), TIMEOUT, "the program", 0.5)
-            assert journal.read_text().split() == wanted
-
         cluster.image(f"{REGISTRY}:old", f"outrider={PREVIOUS}")
         cluster.outrider_image(f"{REGISTRY}:new")
         cluster.image("worker:1", f"outrider={PREVIOUS}", "bash", "sleep")
@@ -105,13 +96,14 @@ def test_the_nodes_are_upgraded_and_rolled_back_and_the_program_saves(tmp_path, 
         try:
             namespace.rollout("statefulset/outrider-control")
             namespace.apply(worker(journal.parent))
-            await_journal(0)
+            wait_until(journal.read_text, TIMEOUT, "the program", 0.5)
             ctl("kv put kept 4711")
 
-            for restarts, version in enumerate(["new", "old"], start=1):
+            for version in "new", "old":
                 choose(version)
-                run(*(line.replace("VERSION", version) for line in upgrade))
-                await_journal(restarts)
+                run(upgrade.replace("VERSION", version))
+                namespace.rollout("statefulset/outrider-control")
+                assert journal.read_text() == "started\n"
                 images = [pod["spec"]["containers"][0]["image"]
                           for pod in namespace.pods("app=outrider-control")]
                 assert images == [f"{REGISTRY}:{version}"] * 3

@@ -183,18 +183,12 @@ def test_a_member_that_does_not_match_the_record_gets_no_write(pair, record):
         assert relay.streams and not relay.saw("HTTP/1.1")
 
 
-@pytest.mark.parametrize("record, keys",
-                         [({}, {}), ({"announcement": "off"}, {}), (ANNOUNCED, {"tls": "off"})],
-                         ids=["no announcement", "the leader has no TLS", "the follower has no TLS"])
+@pytest.mark.parametrize("record, keys", [({"announcement": "off"}, {}), (ANNOUNCED, {"tls": "off"})],
+                         ids=["the leader has no TLS", "the follower has no TLS"])
 def test_plain_text_is_used_unless_both_members_want_tls(pair, record, keys):
     with pair.follower(record, **keys) as (follower, relay):
         assert append(follower, LARGE, fields=TOKEN).body == LARGE
         assert relay.saw("a-private-token")
-
-
-def test_a_leader_without_an_announcement_need_not_confirm(pair):
-    with ScriptedUpstream() as older, pair.follower({}, to=older.port) as (follower, _):
-        assert append(follower, b"write").status == 200
 
 
 def test_a_probe_is_not_satisfied_by_another_server(pair):

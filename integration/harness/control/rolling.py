@@ -67,13 +67,6 @@ class RollingRestarts:
                                    for one in self.control_plane.nodes), what="connections between all nodes")
             self._await_writes()
 
-    def restart_nodes_together(self, program=PROGRAM):
-        for node in self.control_plane.nodes:
-            node.stop_keeping_data()
-            node.program = program
-        self.control_plane.start()
-        self._await_writes()
-
     def restart_sidecars(self, program=PROGRAM, tables="", **control):
         """Adds `control` to each sidecar's [control], and appends the TOML text `tables` to its file."""
         self.control, self.tables = {**self.control, **control}, tables

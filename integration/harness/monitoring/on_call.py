@@ -87,7 +87,7 @@ class NodeWithAdmin(ControlNode):
 
 def register(node, service, names, prefix="outrider/", ready=True, alerts=(), **report):
     """Writes the control-plane keys that sidecars with these names would write."""
-    report = {"outrider": "1.0.0-rc.1", "application": "healthy", "alerts": list(alerts), **report}
+    report = {"outrider": "1.0.0", "application": "healthy", "alerts": list(alerts), **report}
     puts = []
     for number, name in enumerate(names):
         registration = {"address": f"10.0.{number // 250}.{number % 250 + 1}:8080", "ready": ready}

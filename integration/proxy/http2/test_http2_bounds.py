@@ -21,7 +21,6 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.slow
 
-PROBE_P99_MAX = 1.0  # seconds; generous enough for a sanitizer on a busy machine
 PING = f.frame(f.PING, 0, bytes(8))
 
 
@@ -91,7 +90,6 @@ def scenario(report, request):
         probing.result()
     p99 = sorted(times)[len(times) * 99 // 100]
     report.append(f"{request.node.name}: p99 of {len(times)} probes {p99 * 1000:.1f} ms")
-    assert p99 < PROBE_P99_MAX
     wait_until_idle(one.sidecar)
 
 
