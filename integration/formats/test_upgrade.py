@@ -9,6 +9,7 @@ import contextlib
 import itertools
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import threading
@@ -558,12 +559,25 @@ def test_a_caller_starts_from_the_endpoints_that_the_previous_release_saved():
     "--no-keys", "--keys-secret keys", "--keys-secret keys --exactly-once /pay", "--no-keys --leader",
     "--no-keys --exec", "--no-keys --control outrider"])
 def test_a_manifest_from_the_previous_release_can_be_injected_again(flags):
-    def inject(program, image, manifest):
-        done = run("inject", "-f", "-", "--image", image, *flags.split(), input=manifest, executable=program)
+    def inject(program, image, manifest, *more):
+        done = run("inject", "-f", "-", "--image", image, *flags.split(), *more, input=manifest,
+                   executable=program)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
+    def objects(manifest):
+        """A new variable is appended. The order matters only to a variable that refers to another one."""
+        found = list(yaml.safe_load_all(manifest))
+        pod = found[0]["spec"]["template"]["spec"]
+        for container in pod["initContainers"]:
+            variables, container["env"] = container.get("env", []), {}
+            for variable in variables:
+                assert set(re.findall(r"\$\((\w+)\)", variable.get("value", ""))) <= set(container["env"])
+                container["env"][variable["name"]] = variable
+        return found
+
     original = DEPLOYMENT.read_text()
     upgraded = inject(PROGRAM, "outrider:new", inject(PREVIOUS, "outrider:old", original))
-    fresh = inject(PROGRAM, "outrider:new", original)
-    assert list(yaml.safe_load_all(upgraded)) == list(yaml.safe_load_all(fresh))
+    # As the changelog says, only an original manifest needs --rollouts.
+    fresh = inject(PROGRAM, "outrider:new", original, *["--rollouts"] * ("--control" in flags))
+    assert objects(upgraded) == objects(fresh)
