@@ -26,7 +26,7 @@ from harness.control.coordination import OutriderCluster, b64
 from harness.control.gossip_group import Member, agree, running
 from harness.control.control_plane import CONTROL_SECRET, ControlPlane
 from harness.control.rolling import RollingRestarts
-from harness.control.service import Service, SigningKey, says
+from harness.control.service import Service, says
 from harness.control.tls_node import TlsNode
 from harness.idempotency.keyed import (SHARED, StoreKind, assert_replay, keyed_body, listed, post, post_as,
                                        problem_of, store_page)
@@ -271,19 +271,17 @@ def restart_with(sidecar, program):
     sidecar.start()
 
 
-def test_a_mixed_fleet_takes_each_signed_rollout_through_its_canary_phase(tmp_path):
+def test_a_mixed_fleet_takes_each_signed_rollout_through_its_canary_phase():
     def roll_out(word):
         service.registered()
         with service.traffic() as statuses:
-            service.apply(says(word), "--canary", 1, "--canary-duration", "5s", *key.option).ends(0)
+            service.apply(says(word), "--canary", 1, "--canary-duration", "5s").ends(0)
             service.all_say(word)
         assert set(statuses) == {200}
 
-    key = SigningKey(tmp_path / "key")
     with Service(OutriderCluster(1)) as service:
         service.sidecars = [service.new(f"ledger-{number}") for number in range(3)]
         for sidecar in service.sidecars:
-            sidecar.control += f'rollout_keys = ["{key.public}"]\n'
             sidecar.program = PREVIOUS
             sidecar.start()
         for sidecar in service.sidecars:
