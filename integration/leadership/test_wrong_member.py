@@ -36,7 +36,7 @@ def users(services):
     `orders`."""
     control_plane, orders, ledger, _ = services
     key = "users/leadership/main/leader"
-    rest = f'","node":"users-1","address":"127.0.0.1:{orders.port}","token":"1"}}'
+    rest = f'","node":"users-1","address":"127.0.0.1:{orders.port}","announcement":"off","token":"1"}}'
     proof = hmac.digest(b"b" * 32, f"outrider record 0 {len(key)} {key}{rest}".encode(), "sha256")
     control_plane.put(key, '{"proof":"' + proof.hex() + rest)
     with member("users", "b" * 32, ledger, control_plane, "users/") as sidecar:
