@@ -64,6 +64,7 @@ inline constexpr AlertRow kRows[] = {
     {"route_alerts_truncated",            kNone,       kFailures, kIgnored,    kIfFailing},
 
     {"endpoints_unusable",                kNone,       kFailures, kEndsIt,     kIfFailing},
+    {"endpoint_not_responding",           kNone,       {},        kIgnored,    kIfFailing},
     {"pipelining_out_of_order",           kNone,       {},        kEndsIt,     kFinding},
     {"pipelining_without_echo",           kNone,       {},        kIgnored,    kNote},
     {"requests_waiting",                  kNone,       kFailures, kEndsIt,     kIfFailing, 1s},

@@ -8,5 +8,6 @@ outrider_layer(outrider_proxy outrider_filters outrider_idempotency outrider_otl
 outrider_embed(outrider_proxy pages/elements.js outrider::proxy::kElementsScript)
 outrider_embed(outrider_proxy pages/keys_page.js outrider::proxy::kKeysScript)
 outrider_embed(outrider_proxy pages/keys_resolve.js outrider::proxy::kKeysResolveScript)
+outrider_embed(outrider_proxy pages/linked_page.js outrider::proxy::kLinkedScript)
 outrider_embed(outrider_proxy pages/overview_page.js outrider::proxy::kOverviewScript)
 outrider_embed(outrider_proxy admin/openapi_components.json outrider::proxy::kOpenApiComponents)

@@ -36,6 +36,15 @@ const clock = (time, seconds = true) => {
   const t = new Date(time);
   return `${two(t.getHours())}:${two(t.getMinutes())}${seconds ? ':' + two(t.getSeconds()) : ''}`;
 };
+const date = time => {
+  const t = new Date(time);
+  return `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())} `;
+};
+// Returns the browser's offset at that time, such as UTC+01:00.
+const zone = time => {
+  const minutes = -new Date(time).getTimezoneOffset(), size = Math.abs(minutes);
+  return minutes ? `UTC${minutes < 0 ? '-' : '+'}${two(Math.floor(size / 60))}:${two(size % 60)}` : 'UTC';
+};
 
 // Shows the state in the browser's tab, where it is seen from other tabs too.
 function mark_tab(tone, title) {

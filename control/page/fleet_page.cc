@@ -304,7 +304,7 @@ std::pair<const char*, std::string> headline(const Fleet& fleet, const FleetCont
 }
 
 std::string totals(const Fleet& fleet, const FleetContext& context) {
-    const std::string time = "As of " + rfc3339(context.now) + ".";
+    const std::string time = fmt::format(R"(As of <time datetime="{0}">{0}</time>.)", rfc3339(context.now));
     if (fleet.services.empty() && !context.service.empty()) {
         return fmt::format(
             R"(No service is named <code>{}</code>. See <a href="/fleet{}">all services</a>. {})",

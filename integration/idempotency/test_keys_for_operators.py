@@ -58,6 +58,27 @@ def found(sidecar, key):
     return sidecar.json("/idempotency/keys?key=" + urllib.parse.quote(key, safe=""))
 
 
+@every_store
+def test_a_key_is_found_by_its_request_id_and_says_when_it_was_answered_and_resolved(subject):
+    def seconds_after_claim(entry, name):
+        times = [datetime.datetime.fromisoformat(entry[one]) for one in (name, "claimed")]
+        return (times[0] - times[1]).total_seconds()
+
+    with endpoints(by_path) as (app,):
+        sidecar, cut, paid = subject.serve(app.port), fresh_key(), fresh_key()
+        ids = {cut: json.loads(post(sidecar, cut, "/" + "p" * 200).body)["request_id"],
+               paid: post(sidecar, paid, "/201").one("x-request-id").decode()}
+    for key, request_id in ids.items():
+        assert [entry["key"] for entry in found(sidecar, request_id)["keys"]] == [key]
+    assert look(sidecar, cut)["path_may_be_cut"] and not {"responded", "resolved"} & look(sidecar, cut).keys()
+    assert not {"path_may_be_cut", "resolved"} & look(sidecar, paid).keys()
+    assert seconds_after_claim(look(sidecar, paid), "responded") >= 0
+
+    subject.store.pass_time(30) if subject.store.shared else clock.advance(30)
+    assert action(sidecar, cut, "resolve", "&outcome=executed").status == 200
+    assert seconds_after_claim(look(sidecar, cut), "resolved") >= 29
+
+
 # ---- the stored response -----------------------------------------------------------------------------------
 
 

@@ -270,19 +270,34 @@ void find_by_query(Server& server, const AdminRequest& request, const Admin::Don
             return;
         }
         Json out = {{"keys", KeyEntries(server, request).explained(*matches)}};
-        if (matches->keys.empty()) out["reasons"] = absence_reasons(server.snapshot().settings, name);
+        if (matches->keys.empty()) {
+            out["reasons"] = absence_reasons(server.snapshot().settings, name);
+            out["reasons"].push_back(request_id_reason(/*read_all=*/matches->cursor.empty()));
+        }
         done(json_reply(out));
     };
-    find_entries(server.stores().find(name), *key, "", [=, &server](const Result<KeyPage>& matches) {
-        if (!matches || !matches->keys.empty() || !request.from_operator) {
-            respond(matches);
-            return;
-        }
-        search_keys(server.stores().find(name),
-                    {.query = {.phase = idempotency::KeyPhase::kUnknown, .key = std::nullopt, .cursor = ""},
-                     .accepts = KeyEntries(server, request).with_value(*key)},
-                    respond);
-    });
+
+    // Request IDs have no index. The few keys that need review are all read, and the others up to a bound.
+    const auto has_request_id = [id = *key](const KeyView& entry) {
+        return idempotency::parse_request_name(entry.label.request).id == id;
+    };
+    const auto has_value = KeyEntries(server, request).with_value(*key);
+    const KeySearch among_open{
+        .query = {.phase = idempotency::KeyPhase::kUnknown, .key = std::nullopt, .cursor = ""},
+        .accepts = [=](const KeyView& entry) { return has_request_id(entry) || has_value(entry); }};
+    const KeySearch among_all{.query = {}, .steps_max = kPageStepsMax, .accepts = has_request_id};
+
+    using OnPage = std::function<void(Result<KeyPage>)>;
+    const auto or_search = [=, &server](const KeySearch& search, const OnPage& then) -> OnPage {
+        return [=, &server](const Result<KeyPage>& matches) {
+            if (matches && matches->keys.empty()) {
+                search_keys(server.stores().find(name), search, then);
+            } else {
+                respond(matches);
+            }
+        };
+    };
+    find_entries(server.stores().find(name), *key, "", or_search(among_open, or_search(among_all, respond)));
 }
 
 // Serves ?keys=. A comma inside a key is percent-encoded.

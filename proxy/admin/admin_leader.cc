@@ -67,10 +67,10 @@ Json leaders_json(const Leadership& leadership) {
     Json all = Json::array();
     for (const Leadership::View& group : leadership.view()) {
         all.push_back(group_json(group));
-        for (const auto& [name, may_lead] : leadership.members(group.group))
-            all.back()["members"].push_back({{"name", name}, {"may_lead", may_lead}});
         if (const std::optional<MembersChange> change = leadership.members_change(group.group))
             all.back()["members_change"] = {{"settled", change->settled}, {"detail", change->detail}};
+        for (const auto& [name, may_lead] : leadership.members(group.group))
+            all.back()["members"].push_back({{"name", name}, {"may_lead", may_lead}});
     }
     return all;
 }

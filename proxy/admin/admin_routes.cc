@@ -204,7 +204,7 @@ const std::vector<Admin::Route>& Admin::routes() {
                {"since", kText, "filters by the request's time, such as 2h or 2030-01-31T09:00:00Z"},
                {"value", kText, "filters by a value that idempotency.record has saved; only over loopback"},
                {"newest", kText, "returns only the page's newest keys, up to this many, in order"},
-               {"key", kText, "returns the entries with this idempotency key, ID or recorded value instead"},
+               {"key", kText, "returns the entries with this key, ID, request ID or recorded value instead"},
                {"keys", kText, "like key, for a comma-separated list; state then filters those found by key"},
                {"cursor", kText, "continues from the previous page's cursor"}}}},
         {&Admin::show_key,

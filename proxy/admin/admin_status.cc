@@ -297,6 +297,9 @@ Json server_json(Server& server) {
     for (const config::ListenerSettings& listener : s.listeners) {
         if (is_inbound(listener)) ports.push_back(listener.listen.port);
     }
+    Json addresses = Json::array();
+    for (const auto& [name, address] : server.listeners().bound())
+        addresses.push_back(address.text());
     return {{"version", OUTRIDER_VERSION},
             {"pid", ::getpid()},
             {"node",
@@ -308,6 +311,7 @@ Json server_json(Server& server) {
             {"ready", server.not_ready_reason().empty()},
             {"not_ready_reason", server.not_ready_reason()},
             {"draining", server.draining()},
+            {"listens_on", addresses},
             {"ports", ports},
             {"workers", server.workers().size()},
             {"connections", server.workers().connections()},

@@ -113,10 +113,9 @@ std::map<std::string, std::uint64_t> abandoned_by_route(const std::vector<PathRe
 // An abandoned request with an idempotency key keeps running. Its path has counted it, but `minute` has not.
 Json minute_json(const OutcomeCounts& minute, std::uint64_t abandoned_on_paths) {
     const std::uint64_t unfinished = growth(minute.abandoned(), abandoned_on_paths);
-    return {{"requests", minute.requests()},
+    return {{"requests", minute.requests() + unfinished},
             {"failures", minute.failures()},
             {"abandoned", minute.abandoned() + unfinished},
-            {"abandoned_unfinished", unfinished},
             {"rejections", minute.of(RequestOutcome::kRejection)},
             {"redirects", minute.of(RequestOutcome::kRedirect)},
             {"p50_us", minute.quantile_us(0.5)},
@@ -168,7 +167,8 @@ Json expiry_json(const uv::IdentityFiles& certificates, WallTime now) {
 
 }  // namespace
 
-Overview::Overview(Server& server) : server_(server), history_(server.loop().wall()) {
+Overview::Overview(Server& server)
+    : server_(server), silent_endpoints_(server.loop()), history_(server.loop().wall()) {
     server_.metrics().collect([this](Samples& samples) {
         stores_.collect(samples);
         collect_alerts(alerts(), samples);
@@ -188,6 +188,8 @@ void Overview::sample_routes(Instant now) {
                             const RouteIdempotency* keys) {
         const bool unrouted = key.second == OutcomeTable::kNoRoute;
         if (!unrouted && charted.size() < kRoutesMax) charted[page_name(snapshot, key)] = totals.outcomes;
+        const OutageState outage =
+            recoveries_[key].sample(totals.outcomes, table.at(key)->successes_since_outage(), now);
         TrafficMinute& minute = minutes_[key];
         minute.sample(TrafficHour::number(now), std::move(totals));
         TrafficCounts counts = minute.counts();
@@ -196,7 +198,8 @@ void Overview::sample_routes(Instant now) {
                           .name = page_name(snapshot, key),
                           .unrouted = unrouted,
                           .counts = std::move(counts),
-                          .label = unrouted ? "" : key.second});
+                          .label = unrouted ? "" : key.second,
+                          .outage = outage});
         if (keys == nullptr) return;
         active.back().last_unmarked = keys->last_unmarked.recent_detail(server_.loop().wall());
         active.back().last_early_mark = keys->last_early_mark.recent_detail(server_.loop().wall());
@@ -210,8 +213,18 @@ void Overview::sample_routes(Instant now) {
             sample({listener.settings->name, route.settings->name}, counts_of(route),
                    route.idempotency.get());
     }
+    // Paths do not know their listener, so all active routes of one name must have recovered.
+    recovered_routes_.clear();
+    for (const RouteMinute& route : active)
+        recovered_routes_.insert(route.label);
+    for (const RouteMinute& route : active) {
+        const bool had_outage = std::ranges::any_of(
+            route.counts.outcomes.endings, [](const auto& ending) { return suggests_outage(ending.first); });
+        if (!had_outage || route.outage != OutageState::kOver) recovered_routes_.erase(route.label);
+    }
     traffic_alerts_ = traffic_alerts(std::move(active));
     std::erase_if(minutes_, [&](const auto& minute) { return !table.contains(minute.first); });
+    std::erase_if(recoveries_, [&](const auto& recovery) { return !table.contains(recovery.first); });
 
     OutcomeCounts& all = charted[""];
     for (const auto& [key, outcomes] : table)
@@ -244,6 +257,7 @@ void Overview::sample() {
     stores_.poll(server_.stores(), now);
     server_.workers().collect_traffic([this](TrafficReport traffic) {
         traffic_ = std::move(traffic);
+        silent_endpoints_.update(traffic_.long_waits, server_.discovery());
         // Evaluate the alerts now, so that their start times are recorded even if the admin UI is not open.
         alerts();
     });
@@ -253,13 +267,28 @@ void Overview::sample() {
                          [this] { sample(); });
 }
 
+// Forgets the overdue requests of each route whose outage is over, unless one of its requests still hangs.
+std::vector<PathReport> Overview::paths_for_overdue_alert() const {
+    std::set<std::string> recovered = recovered_routes_;
+    for (const auto& [endpoint, wait] : traffic_.long_waits) {
+        for (const std::string& route : wait.routes)
+            recovered.erase(route);
+    }
+    std::vector<PathReport> paths = traffic_.paths;
+    for (PathReport& path : paths) {
+        if (recovered.contains(path.route)) path.minute.overdue = 0;
+    }
+    return paths;
+}
+
 std::vector<Alert> Overview::alerts() {
     const WallTime now = server_.loop().wall();
     std::vector<StoreReport> stores = stores_.reports();
     for (StoreReport& store : stores)
         store.largest_paths = largest_paths(store.name, server_.snapshot().settings, traffic_.paths);
     std::vector<Alert> found = find_alerts(server_, traffic_alerts_, stores, now);
-    std::optional<Alert> overdue = overdue_alert(traffic_.paths);
+    std::ranges::move(silent_endpoints_.alerts(), std::back_inserter(found));
+    std::optional<Alert> overdue = overdue_alert(paths_for_overdue_alert());
     if (std::optional<Alert> frozen = frozen_alert(traffic_.paths); frozen && !(overdue && overdue->severe))
         overdue = std::move(frozen);
     if (overdue) found.push_back(std::move(*overdue));

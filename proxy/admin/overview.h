@@ -9,12 +9,15 @@
 
 #include <functional>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "proxy/admin/admin.h"
 #include "proxy/alerts/alerts.h"
 #include "proxy/alerts/control_plane_probe.h"
+#include "proxy/alerts/recovery_watch.h"
+#include "proxy/alerts/silent_endpoints.h"
 #include "proxy/alerts/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
 #include "proxy/telemetry/traffic_minute.h"
@@ -54,6 +57,7 @@ class Overview {
     // Takes the sample of every 5 s, and schedules the next one.
     void sample();
     void sample_routes(Instant now);
+    std::vector<PathReport> paths_for_overdue_alert() const;
     Json all_routes_json() const;
     Json hour_json(Points points) const;
     Json overview_json(const WorkerReport& report, Points points);
@@ -64,6 +68,8 @@ class Overview {
     std::map<std::string, TrafficHour> hours_;
 
     std::map<OutcomeTable::Key, TrafficMinute> minutes_;
+    std::map<OutcomeTable::Key, RecoveryWatch> recoveries_;
+    std::set<std::string> recovered_routes_;                // as of the last sample
     TrafficMinute minute_;                                  // of all requests
     std::vector<Alert> traffic_alerts_;                     // as of the last sample
     TrafficReport traffic_;                                 // renewed by samples and pages
@@ -77,6 +83,7 @@ class Overview {
     std::vector<Reload> reloads_;   // of the last hour
     std::uint64_t generation_ = 1;  // as of the last sample
     StoreMonitor stores_;
+    SilentEndpoints silent_endpoints_;
     AlertHistory history_;
 };
 

@@ -17,7 +17,6 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr std::size_t kDetailsMax = 10;
 // Any client can send a request without a usable idempotency key, so an alert requires at least this many
 // such requests.
 constexpr std::uint64_t kUnusableRequestsMin = 3;
@@ -36,13 +35,14 @@ void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const st
             ++usable;
             continue;
         }
-        if (endpoints.details.size() < kDetailsMax)
-            endpoints.details.push_back(status.id + " is " + status.state + ": " + status.reason);
+        endpoints.details.push_back(status.id + " is " + status.state + ": " + status.reason);
         if (status.since.unix_micros != 0 &&
             (!endpoints.since || status.since.unix_micros < endpoints.since->unix_micros)) {
             endpoints.since = status.since;
         }
     }
+
+    endpoints.details = first_lines(std::move(endpoints.details));
 
     if (usable == 0 && std::ranges::any_of(statuses, &EndpointStatus::busy)) {
         endpoints.what =
@@ -75,7 +75,7 @@ void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cl
     if (!cluster.pipelining) return;
     std::vector<std::string> details;
     for (const EndpointStatus& status : statuses) {
-        if (status.reorders && details.size() < kDetailsMax)
+        if (status.reorders)
             details.push_back(status.id + " uses pooled connections until this sidecar restarts.");
     }
     if (details.empty()) return;
@@ -84,7 +84,7 @@ void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cl
          .what = "Cluster " + cluster.name + ": an endpoint responded to pipelined requests out of order",
          .action = "Turn pipelining off. Outrider withheld that response, but with trust_order, a response "
                    "without X-Request-Id would reach the wrong client.",
-         .details = std::move(details)});
+         .details = first_lines(std::move(details))});
 }
 
 void check_echo(std::vector<Alert>& out, const config::ClusterSettings& cluster,
@@ -92,8 +92,7 @@ void check_echo(std::vector<Alert>& out, const config::ClusterSettings& cluster,
     if (!cluster.pipelining || cluster.pipelining->trust_order) return;
     std::vector<std::string> details;
     for (const EndpointStatus& status : statuses) {
-        if (status.omits_echo && details.size() < kDetailsMax)
-            details.push_back(status.id + " uses pooled connections.");
+        if (status.omits_echo) details.push_back(status.id + " uses pooled connections.");
     }
     if (details.empty()) return;
     out.push_back(
@@ -103,7 +102,7 @@ void check_echo(std::vector<Alert>& out, const config::ClusterSettings& cluster,
          .action = "Make the service copy the request's X-Request-Id header into every response, including "
                    "errors. If the server is known to respond in order, add trust_order = true to the "
                    "cluster's pipelining table instead.",
-         .details = std::move(details)});
+         .details = first_lines(std::move(details))});
 }
 
 void check_discovery(std::vector<Alert>& out, const Discovery& discovery,
@@ -374,13 +373,11 @@ void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallT
 
 void check_file(std::vector<Alert>& out, const Server& server) {
     if (const auto& rejection = server.configuration().rejection()) {
-        std::vector<std::string> why = rejection->messages;
-        if (why.size() > kDetailsMax) why.resize(kDetailsMax);
         out.push_back({.id = {"config_reload_rejected"},
                        .what = "The new configuration was rejected; the previous one remains in use",
                        .action = "Fix " + server.configuration().path() +
                                  ", then run `outrider reload` or send SIGHUP.",
-                       .details = std::move(why),
+                       .details = first_lines(rejection->messages),
                        .since = rejection->since});
     } else if (const std::string difference = server.configuration().file_difference(); !difference.empty()) {
         out.push_back({.id = {"config_file_not_reloaded"},
@@ -427,6 +424,14 @@ void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
 }
 
 }  // namespace
+
+std::vector<std::string> first_lines(std::vector<std::string> lines, std::size_t count) {
+    if (lines.size() <= count) return lines;
+    const std::size_t missing = lines.size() - count;
+    lines.resize(count);
+    lines.push_back("and " + std::to_string(missing) + " more");
+    return lines;
+}
 
 std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now) {
     std::map<std::string, WallTime> since;

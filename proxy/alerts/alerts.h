@@ -31,6 +31,11 @@ class AlertHistory {
     WallTime healthy_since_;
 };
 
+inline constexpr std::size_t kDetailsMax = 10;
+
+// Cuts an alert's details to `count` lines, and then adds a line that says how many are missing.
+std::vector<std::string> first_lines(std::vector<std::string> lines, std::size_t count = kDetailsMax);
+
 // Adds the gauge outrider_alert to a scrape. An id holds only names from the configuration, so no client can
 // add a series.
 void collect_alerts(const std::vector<Alert>& alerts, Samples& samples);

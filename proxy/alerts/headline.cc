@@ -1,5 +1,7 @@
 #include "proxy/alerts/headline.h"
 
+#include <algorithm>
+
 #include <fmt/format.h>
 
 #include "base/bytes.h"
@@ -18,6 +20,10 @@ Headline headline_of(const HeadlineFacts& facts) {
 
     const Alert& worst = facts.alerts.front();
     if (worst.failing()) return {"bad", "Requests are failing", worst.since};
+    const auto silent = std::ranges::find_if(
+        facts.alerts, [](const Alert& alert) { return alert.id.row.id == "endpoint_not_responding"; });
+    if (silent != facts.alerts.end()) return {"warn", silent->what, silent->since};
+
     const std::string state = fmt::format("{}, with {}", facts.ready ? "Working" : "Not ready",
                                           count_of(facts.alerts.size(), "problem"));
     if (facts.unstopped_retries != 0) return {"warn", state + "; " + duplicates};

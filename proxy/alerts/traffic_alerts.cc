@@ -28,6 +28,10 @@ constexpr Duration kHungWait = std::chrono::minutes(2);
 // Clients that give up sooner than this do not show that a service is frozen.
 constexpr Duration kFrozenWait = std::chrono::seconds(1);
 constexpr std::size_t kCausesMax = 5;
+// A request with an idempotency key waits for `connection` until the service accepts it (accept_line.h).
+constexpr const char* kHangAdvice =
+    "/requests shows what each request in flight is waiting for. If it says `connection` or `response head`, "
+    "the service is hanging or is slower than its clients' timeouts.";
 
 using Causes = std::vector<std::pair<Ending, std::uint64_t>>;
 
@@ -52,11 +56,9 @@ std::uint64_t sum_of(const Causes& causes) {
 
 std::vector<std::string> cause_lines(const Causes& causes) {
     std::vector<std::string> out;
-    for (const auto& [ending, count] : causes) {
-        if (out.size() == kCausesMax) break;
+    for (const auto& [ending, count] : causes)
         out.push_back(fmt::format("{}: {}", count_of(count, "request"), explain(ending)));
-    }
-    return out;
+    return first_lines(std::move(out), kCausesMax);
 }
 
 std::string action_for(const Ending& ending) {
@@ -86,11 +88,28 @@ std::string subject_of(const RouteMinute& route) {
     return route.unrouted ? "Listener " + route.listener : "Route " + route.name;
 }
 
+bool is_over(const RouteMinute& route, const Ending& ending) {
+    return route.outage == OutageState::kOver && suggests_outage(ending);
+}
+
+// Advises only on the causes that last, so that nobody is told to start a service that is running.
+std::string action_for(const RouteMinute& route, Causes causes) {
+    if (route.outage != OutageState::kNotOver)
+        std::erase_if(causes, [](const auto& cause) { return suggests_outage(cause.first); });
+    if (!causes.empty() || route.outage == OutageState::kNotOver) return action_for(causes);
+    return "The latest requests succeeded, but the route has failed and recovered several times. Check "
+           "whether "
+           "the service keeps restarting, or whether one of its endpoints or paths fails.";
+}
+
 void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint64_t requests) {
     const OutcomeCounts& counts = route.counts.outcomes;
-    const std::uint64_t failures = counts.failures();
-    if (failures == 0 || failures * 100 < requests * kFailedPercent) return;
     const auto failed = [](const Ending& ending) { return outcome_of(ending) == RequestOutcome::kFailure; };
+    const std::uint64_t failures =
+        growth(sum_of(causes_of(
+                   counts, [&](const Ending& ending) { return failed(ending) && is_over(route, ending); })),
+               counts.failures());
+    if (failures == 0 || failures * 100 < requests * kFailedPercent) return;
     const std::uint64_t refusals = sum_of(causes_of(counts, any_client_can_cause));
     if (failures < kRefusalsMin && refusals == failures) return;
 
@@ -103,9 +122,9 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     out.push_back(
         {.id = {"requests_failing", route.name},
          .severe = others_fail,
-         .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
+         .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), counts.failures(),
                              count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
-         .action = action_for(causes),
+         .action = action_for(route, causes),
          .details = cause_lines(causes),
          .listener = route.listener,
          .route = route.label});
@@ -121,17 +140,17 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
         return ending.client == Ending::Client::kGaveUp || ending.client == Ending::Client::kTooSlow;
     });
     const std::uint64_t unserved = sum_of(causes);
-    if (unserved < kSymptomsMin || unserved * 2 < requests) return;
     const std::uint64_t gave_up = sum_of(causes_of(route.counts.outcomes, [](const Ending& ending) {
         return ending.client == Ending::Client::kGaveUp;
     }));
+    const std::uint64_t lasting = route.outage == OutageState::kOver ? growth(gave_up, unserved) : unserved;
+    if (lasting < kSymptomsMin || lasting * 2 < requests) return;
     out.push_back({.id = {"requests_rejected_or_abandoned", route.name},
                    .severe = gave_up * 100 >= requests * kHungPercent,
                    .what = fmt::format("{}: {} of {} were rejected or abandoned in the last minute",
                                        subject_of(route), unserved, count_of(requests, "request")),
                    .action = causes.front().first.client == Ending::Client::kGaveUp
-                                 ? "/requests shows what each request is waiting for. If it says `response "
-                                   "head`, the service is hanging or is slower than its clients' timeouts."
+                                 ? kHangAdvice
                                  : "Check the clients. Their addresses are in the access log.",
                    .details = cause_lines(causes)});
 }
@@ -226,7 +245,6 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
     std::vector<std::string> details;
     for (const PathReport& path : paths) {
         all += path.minute;
-        if (details.size() == kCausesMax) continue;
         details.push_back(fmt::format("{} {} on route {}: {} waited up to {:.0f} s", path.method, path.path,
                                       path.route, count_of(overdue_at(path), "request"),
                                       seconds_of(path.minute.longest_wait)));
@@ -242,10 +260,8 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
                  .what = fmt::format("{} {}{}: {} got no response in time during the last minute",
                                      paths.front().method, paths.front().path, others,
                                      count_of(all.overdue, "request")),
-                 .action =
-                     "/requests shows what each request in flight is waiting for. If it says `response "
-                     "head`, check the service.",
-                 .details = std::move(details)};
+                 .action = kHangAdvice,
+                 .details = first_lines(std::move(details), kCausesMax)};
 }
 
 std::optional<Alert> frozen_alert(const std::vector<PathReport>& paths) {
@@ -266,9 +282,7 @@ std::optional<Alert> frozen_alert(const std::vector<PathReport>& paths) {
             .id = {"requests_overdue"},
             .severe = true,
             .what = "Route " + path.route + ": the latest clients all gave up waiting for a response",
-            .action =
-                "/requests shows what each request in flight is waiting for. If it says `response "
-                "head`, the service is hanging or is slower than its clients' timeouts."};
+            .action = kHangAdvice};
     }
     return std::nullopt;
 }
@@ -278,7 +292,6 @@ std::optional<Alert> eviction_alert(const EvictionCounts& evictions) {
     using Count = std::pair<EvictionSource, std::uint64_t>;
     std::vector<Count> counts(evictions.begin(), evictions.end());
     std::ranges::stable_sort(counts, std::greater(), &Count::second);
-    counts.resize(std::min(counts.size(), kCausesMax));
 
     Alert alert{.id = {"slow_clients_evicted"},
                 .what = "Memory ran out in the last minute, so requests from slow clients were evicted",
@@ -289,6 +302,7 @@ std::optional<Alert> eviction_alert(const EvictionCounts& evictions) {
         alert.details.push_back(fmt::format("{} from {}{}", count_of(count, "request"), source.client,
                                             source.route.empty() ? "" : " on route " + source.route));
     }
+    alert.details = first_lines(std::move(alert.details), kCausesMax);
     return alert;
 }
 

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "proxy/alerts/alerts.h"
+#include "proxy/alerts/recovery_watch.h"
 #include "proxy/telemetry/eviction_counts.h"
 #include "proxy/telemetry/path_table.h"
 #include "proxy/telemetry/traffic_minute.h"
@@ -20,6 +21,7 @@ struct RouteMinute {
     bool unrouted = false;  // stands for OutcomeTable::kNoRoute
     TrafficCounts counts{};
     std::string label{};  // the route in metrics
+    OutageState outage = OutageState::kNotOver;
 
     // These name the latest requests that counts.unmarked and counts.early_marks have counted.
     std::optional<std::string> last_unmarked{};

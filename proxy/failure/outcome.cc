@@ -27,6 +27,11 @@ bool any_client_can_cause(const Ending& ending) {
            !http::is_server_error(problem_for(*ending.error).status);
 }
 
+bool suggests_outage(const Ending& ending) {
+    if (ending.client == Ending::Client::kGaveUp) return true;
+    return ending.error && outcome_of(ending) == RequestOutcome::kFailure && !any_client_can_cause(ending);
+}
+
 std::string describe(const Ending& ending) {
     const std::string status =
         ending.code == grpc::Code::kOk

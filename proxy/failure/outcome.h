@@ -67,6 +67,10 @@ RequestOutcome outcome_of(const Ending& ending);
 // service.
 bool any_client_can_cause(const Ending& ending);
 
+// Returns true if the request got no response from the service, as happens while the service is down. Unlike
+// a 500 from one handler, later successes show that such a problem is over.
+bool suggests_outage(const Ending& ending);
+
 // Returns a phrase such as "429 from Outrider: the rate limit was exceeded". The phrase quotes neither the
 // client nor the upstream.
 std::string describe(const Ending& ending);

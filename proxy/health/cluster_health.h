@@ -69,6 +69,12 @@ class EndpointHealth {
             alive_at_.store(now, std::memory_order_relaxed);
     }
 
+    // Records the headers of any response. Few calls write to the shared cache line.
+    void record_head(Instant now) {
+        if (head_at() < now - std::chrono::milliseconds(100)) head_at_.store(now, std::memory_order_relaxed);
+    }
+    Instant head_at() const { return head_at_.load(std::memory_order_relaxed); }
+
     // Returns true if record_response() has run since the previous call.
     bool take_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
 
@@ -127,6 +133,7 @@ class EndpointHealth {
     std::atomic<bool> reorders_{false};
     std::atomic<bool> omits_echo_{false};
     std::atomic<Instant> alive_at_{Instant::min()};
+    std::atomic<Instant> head_at_{Instant::min()};
 
     // These members are guarded by ClusterHealth::mutex_.
     bool probe_requested_ = false;

@@ -12,22 +12,22 @@ function h(tag, attributes, ...children) {
 const count = n => String(n).replace(/\B(?=(\d{3})+$)/g, ',');
 const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`;
 const digits = n => n >= 100 ? n.toFixed(0) : n >= 10 ? n.toFixed(1).replace('.0', '') : n.toFixed(2).replace(/\.?0+$/, '');
-const latency = us => !us ? '–' : us >= 1e6 ? digits(us / 1e6) + ' s' : digits(us / 1e3) + ' ms';
+const latency = us => !us ? '–' : us >= 1e6 ? digits(us / 1e6) + ' s' : us < 10 ? '< 0.01 ms' : digits(us / 1e3) + ' ms';
+const decimal = n => Number.isInteger(n) || n >= 100 ? count(Math.round(n)) : String(Number(n.toPrecision(3)));
 const share = (part, all) => !all ? '–' : !part ? '0 %' : part / all < .0001 ? '< 0.01 %' : digits(100 * part / all) + ' %';
-const date = time => {
-  const t = new Date(time);
-  return `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())} `;
-};
 // Writes the same text as rough_duration() in base/units.h.
 const spell = seconds => {
   const s = Math.max(0, Math.floor(seconds));
   const [size, unit] = [[86400, 'day'], [3600, 'hour'], [60, 'minute']].find(([size]) => s >= 2 * size) || [1, 'second'];
   return `${Math.floor(s / size)} ${unit}${s === 1 ? '' : 's'}`;
 };
+const duration = us => !us ? '0 s' : us >= 120e6 ? spell(us / 1e6) : latency(us);
 const since = (time, now) => h('time', {datetime: time, title: time, class: 'soft'},
   `since ${Date.parse(now) - Date.parse(time) > 86400e3 ? date(time) : ''}${clock(time)} · ${spell((Date.parse(now) - Date.parse(time)) / 1e3)}`);
 
-const moment = time => h('time', {datetime: time, title: time}, date(time) + clock(time));
+// Each page names its time zone once. A time beyond a change to or from daylight saving time names its own.
+const zone_note = () => h('span', {id: 'zone'}, 'times in ' + zone(Date.now()));
+const moment = time => h('time', {datetime: time, title: time}, date(time) + clock(time), zone(time) === zone(Date.now()) ? null : ' ' + zone(time));
 const dot = (tone, ...text) => h('span', {class: 'dot ' + tone}, text);
 const store_state = s => dot(s.ok ? 'good' : s.works ? 'warn' : 'bad', s.ok ? 'working' : s.works ? 'working, but may lose keys' : 'failing');
 

@@ -11,6 +11,7 @@
 #include "base/page/page.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
+#include "proxy/telemetry/traffic_report.h"
 
 namespace outrider::proxy {
 
@@ -22,8 +23,28 @@ namespace html_pages {
 // A list with more columns than this would not fit the page, so each of its items gets a card.
 constexpr std::size_t kColumnsMax = 8;
 
-// Turns "in_flight" into "In flight".
+// A member's name decides how its value looks. The value never does, because a user or a client may have
+// chosen it.
+constexpr std::string_view kUnits[] = {"ms", "seconds"};
+constexpr std::string_view kTimes[] = {"since", "not_before", "not_after"};
+constexpr std::string_view kIdentifiers[] = {"pid",        "ports",  "token",   "incarnation", "joined",
+                                             "generation", "serves", "checked", "current",     "next"};
+constexpr std::pair<std::string_view, const char*> kLabels[] = {{"latency_ewma_ms", "Recent latency"},
+                                                                {"ports", "Ports open to other hosts"},
+                                                                {"since_seconds", "Leader for"}};
+
+// Returns "ms" for "age_ms", and an empty string for a name without a unit.
+std::string_view unit_of(std::string_view name) {
+    const std::string_view last_word = name.substr(name.rfind('_') + 1);
+    return last_word != name && contains(kUnits, last_word) ? last_word : "";
+}
+
+// Turns "in_flight" into "In flight", and "age_ms" into "Age".
 std::string label_of(std::string name) {
+    for (const auto& [member, label] : kLabels) {
+        if (member == name) return label;
+    }
+    if (!unit_of(name).empty()) name.resize(name.rfind('_'));
     std::ranges::replace(name, '_', ' ');
     if (!name.empty() && name[0] >= 'a' && name[0] <= 'z') name[0] = static_cast<char>(name[0] - 'a' + 'A');
     return page::escaped(name);
@@ -47,28 +68,40 @@ const char* size_class_of(const Json& json) {
     return is_long ? R"( class="long")" : "";
 }
 
-std::string scalar_html(const Json& json) {
-    if (json.is_boolean()) return json.get<bool>() ? "yes" : "no";
-    if (json.is_number_float()) return fmt::format("{:.6g}", json.get<double>());
-    if (json.is_number()) return json.dump();
-    const std::string text = json.is_string() ? json.get<std::string>() : "";
-    if (text.empty()) return R"(<span class="soft">–</span>)";
+std::string time_html(const std::string& time) {
+    return fmt::format(R"(<time datetime="{0}">{0}</time>)", page::escaped(time));
+}
 
+std::string scalar_html(std::string_view name, const Json& json) {
+    constexpr const char* kNothing = R"(<span class="soft">–</span>)";
+    if (json.is_boolean()) return json.get<bool>() ? "yes" : "no";
+    // Only the endpoints that compete for requests are measured.
+    if (name == "latency_ewma_ms" && json == 0) return kNothing;
+    if (json.is_number() && contains(kIdentifiers, name)) return json.dump();
+    if (json.is_number()) {
+        return fmt::format(R"(<data value="{0}" data-unit="{1}">{0}{2}{1}</data>)", json.dump(),
+                           unit_of(name), unit_of(name).empty() ? "" : " ");
+    }
+
+    const std::string text = json.is_string() ? json.get<std::string>() : "";
+    if (text.empty()) return kNothing;
+    if (contains(kTimes, name)) return time_html(text);
+    if (name == "path" && text.size() == OpenRequest::kTextMax) return page::escaped(text) + "…";
     // Color the words that an operator looks for first.
-    if (text == "healthy" || text == "ready" || text == "alive")
+    if (name == "state" && (text == "healthy" || text == "ready" || text == "alive"))
         return R"(<span class="dot good">)" + text + "</span>";
-    if (text == "unhealthy" || text == "ejected" || text == "down" || text == "dead")
+    if (name == "state" && (text == "unhealthy" || text == "ejected" || text == "down" || text == "dead"))
         return R"(<span class="dot bad">)" + text + "</span>";
     return page::message_html(text);
 }
 
-std::string value_html(const Json& json);
+std::string value_html(std::string_view name, const Json& json);
 
 std::string facts_html(const Json& object) {
     std::string out = R"(<dl class="facts">)";
     for (const auto& member : object.items()) {
         out += fmt::format("<div{}><dt>{}</dt><dd>{}</dd></div>", size_class_of(member.value()),
-                           label_of(member.key()), value_html(member.value()));
+                           label_of(member.key()), value_html(member.key(), member.value()));
     }
     return out + "</dl>";
 }
@@ -96,7 +129,7 @@ std::string table_html(const Json& objects, const std::vector<std::string>& colu
         for (const std::string& column : columns) {
             const Json value = object.value(column, Json());
             out += fmt::format(R"(<td data-label="{}"{}>{}</td>)", label_of(column), size_class_of(value),
-                               value_html(value));
+                               value_html(column, value));
         }
         out += "</tr>";
     }
@@ -109,7 +142,7 @@ std::string items_html(const Json& objects) {
     for (Json object : objects) {
         out += R"(<div class="item">)";
         if (!object.empty() && object.begin()->is_string()) {
-            out += "<h3>" + scalar_html(*object.begin()) + "</h3>";
+            out += "<h3>" + scalar_html(object.begin().key(), *object.begin()) + "</h3>";
             object.erase(object.begin());
         }
         out += facts_html(object) + "</div>";
@@ -117,16 +150,16 @@ std::string items_html(const Json& objects) {
     return out;
 }
 
-std::string value_html(const Json& json) {
+std::string value_html(std::string_view name, const Json& json) {
     if (is_list_of_objects(json)) {
         const std::vector<std::string> columns = columns_of(json);
         return columns.empty() ? items_html(json) : table_html(json, columns);
     }
     if (is_nested(json)) return facts_html(json);
-    if (!json.is_array() || json.empty()) return scalar_html(json);
+    if (!json.is_array() || json.empty()) return scalar_html(name, json);
     std::vector<std::string> items;
     for (const Json& item : json)
-        items.push_back(value_html(item));
+        items.push_back(value_html(name, item));
     return joined(items, ", ");
 }
 
@@ -136,7 +169,7 @@ std::string card_html(const std::string& content) {
 
 // Puts the simple members into one card, and gives each list and each object its own.
 std::string sections_html(const Json& document) {
-    if (!document.is_object()) return card_html(value_html(document));
+    if (!document.is_object()) return card_html(value_html("", document));
     Json simple = Json::object();
     std::string sections;
     for (const auto& member : document.items()) {
@@ -146,9 +179,24 @@ std::string sections_html(const Json& document) {
             continue;
         }
         if (document.size() > 1) sections += "<h2>" + label_of(member.key()) + "</h2>";
-        sections += card_html(value.empty() ? R"(<p class="soft">None.</p>)" : value_html(value));
+        sections +=
+            card_html(value.empty() ? R"(<p class="soft">None.</p>)" : value_html(member.key(), value));
     }
     return (simple.empty() ? "" : card_html(facts_html(simple))) + sections;
+}
+
+// Links the paths that a browser can open as they are.
+std::string help_html(const Json& paths) {
+    std::string out = R"(<table class="list rows"><thead><tr><th scope="col">Path</th>)"
+                      R"(<th scope="col">What it does</th></tr></thead><tbody>)";
+    for (const Json& one : paths) {
+        const std::string path = page::escaped(one.value("path", ""));
+        const bool opens = one["method"] == "GET" && path.find('{') == std::string::npos;
+        out += fmt::format(R"(<tr><td class="long">{} {}</td><td>{}</td></tr>)", one.value("method", ""),
+                           opens ? fmt::format(R"(<a href="{0}">{0}</a>)", path) : path,
+                           page::message_html(one.value("what", "")));
+    }
+    return card_html(out + "</tbody></table>");
 }
 
 // ---- the frame of each page ----
@@ -205,11 +253,12 @@ std::string scripted_content(const Json& data) {
     return out + "</script>";
 }
 
-std::string content_html(const AdminReply& reply) {
+std::string content_html(std::string_view path, const AdminReply& reply) {
     if (!reply.content_type.ends_with("json"))
         return card_html("<pre>" + page::escaped(reply.body) + "</pre>");
     const Json json = Json::parse(reply.body, nullptr, /*allow_exceptions=*/false);
-    if (reply.content_type == "application/json") return sections_html(json);
+    if (reply.content_type == "application/json")
+        return path == "/help" ? help_html(json["paths"]) : sections_html(json);
     return card_html(fmt::format(R"(<p><span class="bad">{} {}:</span> {}</p>)", reply.status,
                                  page::escaped(json.value("title", "")),
                                  page::escaped(json.value("detail", ""))));
@@ -236,9 +285,10 @@ AdminReply as_html(const AdminRequest& request, AdminReply reply) {
     const std::string title(link != std::end(html_pages::kLinks) ? link->title : request.path);
     const std::string content = fmt::format(
         R"(<main class="linked"><header><b>{}</b><span>as of {}</span></header><h1>{}</h1>{}</main>)",
-        page::escaped(request.node), rfc3339(uv::read_wall_clock()), page::escaped(title),
-        html_pages::content_html(reply));
-    AdminReply page = html_pages::framed(request.path, title + " · " + request.node, content, "");
+        page::escaped(request.node), html_pages::time_html(rfc3339(uv::read_wall_clock())),
+        page::escaped(title), html_pages::content_html(request.path, reply));
+    AdminReply page = html_pages::framed(request.path, title + " · " + request.node, content,
+                                         std::string(kElementsScript) + kLinkedScript);
     page.status = reply.status;
     page.allow = reply.allow;
     return page;

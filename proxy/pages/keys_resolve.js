@@ -16,6 +16,9 @@ const entry_path = entry => `${store_path(entry.store)}/${entry.id}`;
 const key_name = entry => entry.key || entry.id;
 const sentence = text => text[0].toUpperCase() + text.slice(1) + '.';
 
+// In a shared store, an operator must see whose keys these are. Without node.service, an entry has its namespace instead.
+const has_other_services = names => new Set([sidecar.service, ...names].filter(Boolean)).size > 1;
+
 function group_by(items, name_of) {
   const groups = new Map();
   for (const item of items) groups.set(name_of(item), [...groups.get(name_of(item)) || [], item]);
@@ -49,7 +52,15 @@ class Resolution {
   }
 
   consequence(entry) {
-    return this.form.respond ? `A retry gets your ${this.form.status} response, and is not executed.` : this.terms(entry).text;
+    if (!this.form.respond) return this.terms(entry).text;
+    return `A retry gets your ${this.form.status} response${this.form.body ? '' : ' with an empty body'}, and is not executed.`;
+  }
+
+  services() {
+    if (!has_other_services(this.entries.map(entry => entry.service))) return null;
+    const groups = group_by(this.entries, entry => entry.service || '(unnamed)');
+    return h('p', {id: 'services', class: 'warn'}, groups.length > 1 ? `This affects ${groups.length} services: ` : 'This affects another service: ',
+      groups.map(([name, entries]) => `${name} (${plural(entries.length, 'key')})`).join(', '), '.');
   }
 
   // A stored response cannot be corrected afterward, so a typo must be caught now.
@@ -85,7 +96,9 @@ class Resolution {
   response_fields() {
     if (!this.takes_response) return null;
     return h('div', {id: 'response-fields'},
-      h('label', {class: 'check'}, h('input', {type: 'checkbox', name: 'respond'}), 'Give retries a response. You cannot add one later.'),
+      h('label', {class: 'check'}, h('input', {type: 'checkbox', name: 'respond'}),
+        this.entries.length === 1 ? 'Give retries a response.' : 'Give retries a response with an empty body. To give a body, resolve each key by itself.',
+        ' You cannot add one later.'),
       this.form.respond ? [
         h('label', {}, 'Status', h('input', {type: 'number', name: 'status', value: this.form.status})),
         // A body is the response to one request.
@@ -107,9 +120,10 @@ class Resolution {
     const possible = this.entries.length > 0, ready = possible && !busy && (!this.forced.length || this.form.force);
     return h('form', {id: 'confirmation', novalidate: '', inert: busy ? '' : null},
       h('h2', {id: 'question'}, possible ? `Resolve ${plural(this.entries.length, 'key')} as ${words}?` : `These keys cannot be resolved as ${words}`),
+      this.services(),
       h('div', {id: 'consequences'},
         group_by(this.entries, entry => this.consequence(entry)).map(([text, entries]) => h('div', {class: 'consequence'}, names(entries), h('p', {}, message(text)))),
-        group_by(this.skipped, entry => this.terms(entry).text).slice(0, 5).map(([text, entries]) =>
+        group_by(this.skipped, entry => this.terms(entry).text).map(([text, entries]) =>
           h('div', {class: 'consequence soft'}, names(entries), h('p', {}, 'Left unchanged. ', message(text))))),
       possible ? h('p', {id: 'warning'}, 'You cannot undo this. If you cannot tell what happened, do nothing.') : null,
       this.response_fields(), this.force_field(),
@@ -121,9 +135,19 @@ class Resolution {
   }
 }
 
+// An obstacle, such as attempt_end, may have passed since the entry was read. But the operator has not seen
+// an entry that has changed, so it stays refused.
+async function with_present_terms(entry, outcome) {
+  if (entry.resolutions[outcome].allowed) return entry;
+  const refused = text => ({...entry, resolutions: {[outcome]: {allowed: false, text}}});
+  const changed = refused('The key has changed since it was shown. Look at it again.');
+  return api(entry_path(entry)).then(fresh => fresh.etag === entry.etag ? fresh : changed, error => error.status === 404 ? changed : refused(sentence(error.message)));
+}
+
 // Shows the confirmation. If the operator confirms, calls `done` with the keys that were resolved and those that failed.
-function confirm_resolution(entries, outcome, done) {
-  const resolution = new Resolution(entries, outcome);
+async function confirm_resolution(entries, outcome, done) {
+  const resolution = new Resolution(await Promise.all(entries.map(entry => with_present_terms(entry, outcome))), outcome);
+  if (document.querySelector('dialog')) return;     // a double click
   const dialog = h('dialog', {'aria-labelledby': 'question'}, resolution.content());
   const draw = () => redraw(dialog.firstChild, resolution.content());
 

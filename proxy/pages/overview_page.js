@@ -24,17 +24,19 @@ function version(r) {
 
 function top_part() {
   const s = data.server, [tone, title, when] = summary();
+  const changes = data.leaders.filter(g => g.members_change);
   mark_tab(tone, `${title} · ${s.node.name || 'outrider'}`);
   return [
     h('header', {}, h('b', {}, s.node.name || 'outrider'), s.node.service ? h('span', {}, s.node.service) : null, data.rollout ? version(data.rollout) : null,
       h('span', {}, `outrider ${s.version}`),
-      h('span', {}, `up ${spell(s.uptime_seconds)}`), h('span', {class: 'wide'}, `config generation ${s.config.generation}`),
+      h('span', {}, `up ${spell(s.uptime_seconds)}`), h('span', {class: 'wide'}, `config generation ${s.config.generation}`), zone_note(),
       h('span', {class: 'live dot ' + (lost ? 'bad' : 'good')}, lost ? 'no response' : 'live')),
     h('div', {role: 'status'}, h('h1', {class: tone}, title), h('p', {}, when)),
-    h('ul', {class: 'alerts', hidden: data.alerts.length ? null : ''}, data.alerts.map(a =>
+    h('ul', {class: 'alerts', hidden: data.alerts.length + changes.length ? null : ''}, data.alerts.map(a =>
       h('li', {class: a.failing ? 'failing' : ''}, h('div', {}, h('b', {}, message(a.what)), since(a.since, data.time)),
         a.details.length ? h('ul', {}, a.details.map(d => h('li', {}, message(d)))) : null, h('p', {}, message(a.action)),
-        a.id.startsWith('key_outcomes_unknown') ? h('p', {}, h('a', {class: 'button', href: '/idempotency'}, 'Review these keys')) : null))),
+        a.id.startsWith('key_outcomes_unknown') ? h('p', {}, h('a', {class: 'button', href: '/idempotency'}, 'Review these keys')) : null)),
+      changes.map(g => h('li', {class: g.members_change.settled ? 'done' : ''}, h('b', {}, `Group ${g.group}: `, message(g.members_change.detail))))),
   ];
 }
 
@@ -76,7 +78,7 @@ function axis(all) {
 const unserved = counts => counts.failures + (counts.abandoned || 0);
 const failed_title = all => all.some(counts => counts.abandoned) ? 'Failed or abandoned' : 'Failed';
 const failed_share = (counts, plain = 'soft') =>
-  h('span', {class: counts.failures ? 'bad' : counts.abandoned ? 'warn' : plain}, share(unserved(counts), counts.requests + (counts.abandoned_unfinished || 0)));
+  h('span', {class: counts.failures ? 'bad' : counts.abandoned ? 'warn' : plain}, share(unserved(counts), counts.requests));
 
 function traffic() {
   const all = bars(), many = Math.max(.01, ...all.map(b => b.rate)), slow = Math.max(1, ...all.map(b => b.p99_us));
@@ -117,8 +119,13 @@ function traffic() {
   ];
 }
 
+// A phone shows each row of a `stacked` table as a block, with the data-label before each cell.
 const table = (heads, rows, style) => h('table', {class: style}, h('thead', {}, h('tr', {}, heads.map(([name, style]) => h('th', {class: style, scope: 'col'}, name)))),
-  h('tbody', {}, rows.map(row => h('tr', {}, row.map((cell, i) => h('td', {class: heads[i][1]}, cell))))));
+  h('tbody', {}, rows.map(row => h('tr', {}, row.map((cell, i) => h('td', {class: heads[i][1], 'data-label': style === 'stacked' && i ? heads[i][0] : null}, cell))))));
+
+// The sidecar keeps only this much of a path (kTextMax in proxy/telemetry/).
+const PATH_BYTES_MAX = 200;
+const request_line = r => `${r.method} ${r.path}${r.path.length >= PATH_BYTES_MAX ? '…' : ''}`;
 
 // An alert above this section names the newest keys with an unknown outcome, and the count links to all of
 // them.
@@ -126,12 +133,12 @@ function keys() {
   if (!data.stores.length) return null;
   const known = n => n == null ? '–' : count(n);
   const total = (store, name) => data.routes.reduce((sum, r) => sum + (r.keys?.store === store ? r.keys[name] : 0), 0);
-  const heads = [['Store', 't'], ['State', 't'], ['Executed', 'wide'], ['Retries replayed', ''], ['In flight', 'wide'], ['Done', 'wide'], ['Unknown', '']];
+  const heads = [['Store', 't'], ['State', 't'], ['Executed*', ''], ['Retries replayed*', ''], ['In flight', ''], ['Done', ''], ['Unknown', '']];
   const row = s => [
     [s.store, ' ', h('span', {class: 'soft'}, s.kind)],
     store_state(s),
     count(total(s.store, 'executed')), count(total(s.store, 'replayed')), known(s.in_flight), known(s.done),
-    s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)];
+    s.unknown ? h('a', {class: 'warn', href: `/idempotency/${encodeURIComponent(s.store)}?state=unknown`}, count(s.unknown)) : known(s.unknown)];
   const storedErrors = ' If the service reports errors such as an expired token in a 200, a 302 or a 500, Outrider stores them as results' +
     ' and rejects the corrected retry. Make the service send a 4xx before it executes anything (docs/tokens-and-graphql.md).';
   const reused = r => h('p', {class: 'note'},
@@ -148,7 +155,9 @@ function keys() {
     h('p', {class: 'note warn'}, `Route ${r.name} is on trial: every retry is executed.`, r.keys.trial.length ? '' : ' So far, its keys would have changed nothing.'),
     r.keys.trial.map(row => h('p', {class: row.harms ? 'note bad' : 'note'}, row.text)));
   return [h('div', {class: 'head'}, h('h2', {}, 'Idempotency keys'), h('a', {class: 'soft', href: '/idempotency'}, 'Find or review a key')),
-    h('div', {class: 'card plain'}, table(heads, data.stores.map(row))),
+    h('div', {class: 'card plain'}, table(heads, data.stores.map(row), 'stacked')),
+    h('p', {id: 'counted-since', class: 'note'}, `* By this sidecar, in the ${spell(data.server.uptime_seconds)} since it started.`,
+      data.server.config.generation > 1 ? ' A route that was added or renamed counts from that reload.' : '', ' The other figures count the keys that are now in the store.'),
     ...data.routes.filter(r => r.keys?.trial).map(trial), ...data.routes.filter(r => r.keys?.lookup).map(lookup),
     ...data.routes.filter(r => r.keys?.echo).map(r => h('p', {class: 'note'}, message(r.keys.echo))),
     ...data.routes.filter(r => r.keys?.other_credentials).map(otherCredentials), ...data.routes.filter(r => r.keys?.reused).map(reused)];
@@ -161,9 +170,9 @@ function failure_reason(f) {
 }
 
 function failures(route) {
-  if (!route.newest_failures.length) return h('p', {class: 'soft'}, 'No request has failed since startup.');
-  return table([['Time', 't'], ['Request', 't'], ['Reason', 't'], ['Duration', 'wide']], route.newest_failures.map(f => [
-    h('time', {datetime: f.time, title: f.time}, clock(f.time)), [`${f.method} ${f.path}`, h('small', {}, f.request_id)],
+  if (!route.newest_failures.length) return h('p', {class: 'soft'}, 'No request has failed on this route so far.');
+  return table([['Time', 't'], ['Newest failures', 't'], ['Reason', 't'], ['Duration', 'wide']], route.newest_failures.map(f => [
+    h('time', {datetime: f.time, title: f.time}, Date.parse(data.time) - Date.parse(f.time) > 86400e3 ? date(f.time) : null, clock(f.time)), [request_line(f), h('small', {}, f.request_id)],
     [failure_reason(f), h('small', {}, [f.endpoint, f.attempts > 1 ? `${f.attempts} attempts` : ''].filter(Boolean).join(', '))],
     f.duration_ms ? latency(f.duration_ms * 1e3) : '< 1 ms']), 'failures');
 }
@@ -204,8 +213,8 @@ function in_flight() {
   const oldest = data.in_flight.requests.filter(r => r.age_ms >= IN_FLIGHT_AGE_MIN_MS);
   if (!oldest.length) return null;
   const row = r => [
-    [latency(r.age_ms * 1e3), r.has_client ? null : h('small', {}, 'client disconnected')],
-    [`${r.method} ${r.path}`, h('small', {}, r.request_id)],
+    [duration(r.age_ms * 1e3), r.has_client ? null : h('small', {}, 'client disconnected')],
+    [request_line(r), h('small', {}, r.request_id)],
     [r.waits_for, h('small', {}, r.endpoint)]];
   return list('requests', 'Oldest requests in flight', ['Age', 'Request', 'Waiting for'], oldest.map(row), data.in_flight.count - oldest.length);
 }
@@ -243,7 +252,6 @@ function leader(g) {
   if (g.partitions) return [g.leaderless ? dot('bad', `${g.leaderless} without a leader`) : dot('good', 'each has a leader'),
     Object.entries(g.led_by).map(([name, n]) => h('small', {}, `${named(name)} leads ${n}`))];
   return [g.leader ? [dot('good', named(g.leader)), h('small', {}, `for ${spell(g.since_seconds)}, token ${g.token}`)] : dot('bad', 'no leader'),
-    g.members_change ? h('small', {}, message(g.members_change.detail)) : null,
     g.detail ? h('small', {}, message(g.detail)) : null];
 }
 
@@ -258,7 +266,7 @@ function peers() {
       one.service, one.address]), m.count - m.listed.length) : null,
     data.certificates.length ? list('certificates', 'Certificates', ['Role', 'Expiry', 'Name'], data.certificates.map(c => [c.role,
       [left(c) <= 0 ? dot(c.expires_soon ? 'bad' : 'soft', `expired ${spell(-left(c))} ago`) : dot(c.expires_soon ? 'warn' : 'good', `expires in ${spell(left(c))}`),
-        h('small', {}, date(c.not_after) + clock(c.not_after))], c.name])) : null,
+        h('small', {}, moment(c.not_after))], c.name])) : null,
   ];
 }
 
@@ -266,16 +274,17 @@ function extras() {
   const batches = data.routes.filter(r => r.batch);
   const loneCall = b => b.lone_call_ms === null ? '' : latency(b.lone_call_ms * 1e3);
   const sharedCall = b => b.shared_call_ms === null ? '' : `${latency(b.shared_call_ms * 1e3)} for ${Math.round(b.shared_call_size)} requests`;
-  const part = (title, ...rest) => [h('h2', {}, title), h('div', {class: 'card plain'}, table(...rest))];
-  const pipelines = data.clusters.flatMap(c => c.endpoints.filter(e => 'pipelined' in e).slice(0, 20).map(e => [
+  const part = (title, heads, rows, path) => [h('h2', {}, title), h('div', {class: 'card plain'}, table(heads, rows.slice(0, ROUTES_MAX), 'stacked'),
+    rows.length > ROUTES_MAX ? h('p', {class: 'note'}, h('a', {href: path}, `and ${count(rows.length - ROUTES_MAX)} more`)) : null)];
+  const pipelines = data.clusters.flatMap(c => c.endpoints.filter(e => 'pipelined' in e).map(e => [
     [c.name, ' ', h('span', {class: 'soft'}, e.endpoint), e.pooled_because ? h('small', {}, 'pooled, because ' + e.pooled_because) : null],
     share(e.pipelined, e.requests), share(e.kept_apart, e.requests), latency(e.wait_behind_others_ms * 1e3)]));
   return [
     batches.length ? part('Batches', [['Route', 't'], ['Calls', ''], ['Waiting', ''], ['Batched', ''], ['Sent alone', ''],
-      ['Mean single call', 'wide'], ['Mean batched call', 'wide'], ['Most common reason', 't']],
+      ['Mean single call', ''], ['Mean batched call', ''], ['Most common reason', 't']],
       batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone),
-        loneCall(r.batch), sharedCall(r.batch), r.batch.alone_reason || ''])) : null,
-    pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to separate users or IDs', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
+        loneCall(r.batch), sharedCall(r.batch), r.batch.alone_reason || '']), '/routes') : null,
+    pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to separate users or IDs', ''], ['Mean wait behind others', '']], pipelines, '/clusters') : null,
   ];
 }
 

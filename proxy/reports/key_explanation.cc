@@ -45,6 +45,10 @@ std::string how_it_completed(const KeyView& entry, std::optional<KeySource> sour
                                  entry.status);
     }
     if (entry.status == 0) return "The request was executed, but its response was lost.";
+    // Every gRPC response has the HTTP status 200, even that of a failed call.
+    if (is_grpc(entry) && entry.status == 200)
+        return "The service responded to the gRPC call. The response's grpc-status says whether the call "
+               "succeeded.";
     if (!source) return fmt::format("The request completed with status {}.", entry.status);
     return fmt::format("The service responded with {}.", entry.status);
 }
@@ -57,10 +61,11 @@ std::string what_happened(const KeyView& entry, std::optional<KeySource> source)
                            entry.expired_key ? " Its key has expired without a review." : "");
 
     std::string text = how_it_completed(entry, source);
-    if (entry.needs_review())
-        return text +
+    if (entry.needs_review()) {
+        return (is_grpc(entry) ? "The gRPC call failed." : text) +
                " That is a server error, which does not show whether the request took effect, and it has "
                "blocked a retry.";
+    }
     const bool confirmed = entry.facts.review == idempotency::Review::kDone;
     if (confirmed && source == KeySource::kService)
         text += " An operator has confirmed that the request took effect.";
@@ -115,6 +120,8 @@ std::string what_a_retry_gets(const KeyView& entry, std::optional<KeyPolicy> pol
         return "An identical request from the same user is not executed, unless that user has sent another "
                "write since.";
     if (!entry.replayable) return retry_without_response(policy);
+    if (is_grpc(entry) && entry.status == 200)
+        return "A retry gets the stored gRPC response, and is not executed.";
     return fmt::format("{} gets the stored {} response, and is not executed.",
                        entry.status / 100 == 4 ? "An identical retry" : "A retry", entry.status);
 }
@@ -228,6 +235,16 @@ Json absence_reasons(const config::Settings& settings, const std::string& store)
             in_parentheses(statuses) + ".");
     add("It was released", "An operator resolved it as not executed. The sidecar's log records that.");
     return out;
+}
+
+Json request_id_reason(bool read_all) {
+    return {
+        {"title", "It is a request ID"},
+        {"text",
+         fmt::format(
+             "A key has only the ID of the request that claimed it, and not those of its retries.{} "
+             "Find the request in the access log, and search for its `key_id`.",
+             read_all ? "" : " This store is also too large to search all completed keys by request ID.")}};
 }
 
 }  // namespace outrider::proxy

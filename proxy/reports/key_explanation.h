@@ -33,4 +33,8 @@ Json explain_key(const idempotency::KeyView& entry, std::optional<idempotency::K
 // keeps no trace of an absent key, so it cannot tell which reason applies.
 Json absence_reasons(const config::Settings& settings, const std::string& store);
 
+// Returns one more such reason, for a search that also took its text for a request ID. `read_all` says
+// whether that search reached the store's end.
+Json request_id_reason(bool read_all);
+
 }  // namespace outrider::proxy

@@ -205,6 +205,8 @@ Json entry_json(const std::string& store, const KeyView& entry) {
                 {"path", request.path},
                 {"request_id", request.id},
                 {"state", entry.expired_key ? "expired" : state_name(entry.phase)}};
+    if (request.path.size() == idempotency::RequestName::kPathMax) out["path_may_be_cut"] = true;
+    if (entry.facts.grpc) out["grpc"] = true;
     if (entry.facts.rare().trial) out["trial"] = true;
     out["key_digest"] = idempotency::client_key_digest(entry.label.key).hex();
     if (entry.phase == KeyPhase::kUnknown || entry.needs_review()) out["cause"] = cause_text(entry);
@@ -215,6 +217,11 @@ Json entry_json(const std::string& store, const KeyView& entry) {
     }
     out["generation"] = entry.generation;
     out["claimed"] = rfc3339(entry.claimed);
+    const auto add_event = [&](const char* name, std::chrono::microseconds after_claim) {
+        if (after_claim.count() != 0) out[name] = rfc3339({entry.claimed.unix_micros + after_claim.count()});
+    };
+    add_event("responded", entry.facts.responded_after);
+    add_event("resolved", entry.facts.rare().resolved_after);
     if (entry.lease_end) out["lease_end"] = rfc3339(*entry.lease_end);
     // The time is rounded up to a whole second, so that the deadline has really passed at the time shown.
     if (entry.phase != KeyPhase::kDone && !entry.expired_key)

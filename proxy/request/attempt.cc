@@ -260,6 +260,7 @@ void Attempt::record_status(int status) {
     latency_ = call_.worker().loop().now() - began_;
     cluster_->record_response(*latency_);
     record_sign_of_life();
+    if (endpoint_->address.health) endpoint_->address.health->record_head(began_ + *latency_);
     record_result(status);
 }
 

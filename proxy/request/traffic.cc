@@ -82,6 +82,15 @@ OpenRequest open_request(const Request& request, Instant now) {
             .has_client = request.body.client() != nullptr};
 }
 
+void add_long_wait(const Request& request, Instant now, LongWaits& waits) {
+    const WaitsFor waits_for = what_request_waits_for(request);
+    if (waits_for != WaitsFor::kConnection && waits_for != WaitsFor::kResponseHead) return;
+    if (!request.endpoint || now - request.last_received < kOverdueMin) return;
+    LongWait& wait = waits[{request.cluster().name, request.endpoint->address.id}];
+    wait.newest = std::max(wait.newest, request.last_received);
+    wait.routes.insert(request.route->settings->name);
+}
+
 }  // namespace
 
 [[gnu::flatten]] void count_path(WorkerContext& worker, const Request& request) {
@@ -98,6 +107,7 @@ WorkerTraffic report_traffic(WorkerContext& worker) {
     for (const Request& request : worker.open_requests()) {
         if (const http::ServerStream* const client = request.body.client())
             worker.paths().add_in_flight(path_request(request, *client, now), traffic.paths);
+        add_long_wait(request, now, traffic.long_waits);
         std::size_t& seen = what_request_waits_for(request) == WaitsFor::kStream ? streams : others;
         ++seen;
         if (seen <= OpenRequest::kListedMax) traffic.oldest.push_back(open_request(request, now));

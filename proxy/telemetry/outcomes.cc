@@ -75,6 +75,7 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
         return outcome;
     }
 
+    if (suggests_outage(ending)) successes_at_outage_.store(successes());
     const std::lock_guard lock(cell.mutex);
     counter.add();
     // `endings` holds a limited number of kinds, and is never emptied. Outrider's own errors may use extra
@@ -83,6 +84,15 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
     const std::size_t kinds_max = ending.error ? 2 * kEndingsMax : kEndingsMax;
     if (cell.endings.size() < kinds_max || cell.endings.contains(ending)) ++cell.endings[ending];
     return outcome;
+}
+
+std::uint64_t RouteOutcomes::successes() const {
+    std::uint64_t sum = 0;
+    for (const Cell& cell : cells_) {
+        for (const RequestOutcome outcome : {RequestOutcome::kSuccess, RequestOutcome::kRedirect})
+            sum += cell.by_outcome[static_cast<std::size_t>(outcome)].value();
+    }
+    return sum;
 }
 
 void RouteOutcomes::remember(unsigned worker, FailedRequest failed) {

@@ -94,6 +94,9 @@ class RouteOutcomes {
     // Returns the totals of all workers.
     OutcomeCounts read() const;
 
+    // Counts the successes and redirects since the last ending that suggests_outage().
+    std::uint64_t successes_since_outage() const { return growth(successes_at_outage_.load(), successes()); }
+
     // Returns at most kNewestMax failures, the newest first.
     std::vector<FailedRequest> newest_failures() const;
 
@@ -112,8 +115,11 @@ class RouteOutcomes {
         std::size_t oldest = 0;
     };
 
+    std::uint64_t successes() const;
+
     std::vector<Cell> cells_;
     Duration longest_{};
+    std::atomic<std::uint64_t> successes_at_outage_{0};
 };
 
 // Holds the RouteOutcomes of all routes, across reloads. It keeps removed routes too, so that no total falls

@@ -63,6 +63,11 @@ TrafficReport merge_traffic(std::vector<WorkerTraffic> workers) {
         paths.push_back(std::move(worker.paths));
         for (const auto& [source, count] : worker.evictions)
             report.evictions[source] += count;
+        for (auto& [endpoint, wait] : worker.long_waits) {
+            LongWait& sum = report.long_waits[endpoint];
+            sum.newest = std::max(sum.newest, wait.newest);
+            sum.routes.merge(wait.routes);
+        }
         report.in_flight += worker.in_flight;
         std::ranges::move(worker.oldest, std::back_inserter(report.oldest));
     }

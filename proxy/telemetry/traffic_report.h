@@ -4,8 +4,11 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
+#include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/time.h"
@@ -66,11 +69,21 @@ struct OpenRequest {
 // requests: they are old by nature, and would hide the requests that hang.
 void keep_oldest(std::vector<OpenRequest>& requests, std::size_t count);
 
+// Describes the requests that have waited kOverdueMin for one endpoint to accept them or to respond.
+struct LongWait {
+    Instant newest{};  // the shortest wait's start
+    std::set<std::string> routes{};
+};
+
+// The key holds the cluster's name and the endpoint's id.
+using LongWaits = std::map<std::pair<std::string, std::string>, LongWait>;
+
 struct WorkerTraffic {
     PathReports paths{};
     std::size_t in_flight = 0;
     std::vector<OpenRequest> oldest{};
     EvictionCounts evictions{};
+    LongWaits long_waits{};
 };
 
 struct TrafficReport {
@@ -78,6 +91,7 @@ struct TrafficReport {
     std::size_t in_flight = 0;
     std::vector<OpenRequest> oldest{};  // at most OpenRequest::kListedMax
     EvictionCounts evictions{};
+    LongWaits long_waits{};
 };
 
 // Sums the workers' counts, and keeps the oldest requests of all workers.

@@ -11,6 +11,11 @@ namespace {
 // A damaged value must not overflow a sum of times.
 constexpr std::uint64_t kEndedAfterMicrosMax = std::chrono::years(1) / std::chrono::microseconds(1);
 
+std::chrono::milliseconds stored_millis(std::uint64_t millis) {
+    constexpr std::uint64_t kMax = std::chrono::years(20) / std::chrono::milliseconds(1);
+    return std::chrono::milliseconds(std::min(millis, kMax));
+}
+
 bool parse_facts(google::protobuf::MessageLite& message, std::string_view bytes) {
     return bytes.size() <= KeyFacts::kBytesMax &&
            message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
@@ -37,7 +42,8 @@ std::size_t KeyFacts::bytes() const {
 bool operator==(const KeyFacts& a, const KeyFacts& b) {
     return a.sender == b.sender && a.headers == b.headers && a.review == b.review && a.grpc == b.grpc &&
            a.field_table == b.field_table && a.redirects_to_result == b.redirects_to_result &&
-           a.sender_fields == b.sender_fields && a.wide_slot == b.wide_slot && a.rare() == b.rare();
+           a.sender_fields == b.sender_fields && a.wide_slot == b.wide_slot &&
+           a.responded_after == b.responded_after && a.rare() == b.rare();
 }
 
 std::string encode_facts(const RecordedValues& values) {
@@ -69,6 +75,7 @@ std::string encode_facts(const KeyFacts& facts) {
     message.set_field_table(facts.field_table);
     message.set_redirects_to_result(facts.redirects_to_result);
     message.set_sender_fields(facts.sender_fields);
+    message.set_responded_after_millis(static_cast<std::uint64_t>(facts.responded_after.count()));
 
     const RareFacts& rare = facts.rare();
     if (rare.copy) message.set_copy(std::string(rare.copy->raw()));
@@ -84,6 +91,7 @@ std::string encode_facts(const KeyFacts& facts) {
     message.set_found(rare.found);
     message.set_trial(rare.trial);
     if (!rare.recorded.empty()) message.set_recorded(rare.recorded);
+    message.set_resolved_after_millis(static_cast<std::uint64_t>(rare.resolved_after.count()));
     return message.SerializeAsString().append(rare.unknown);
 }
 
@@ -98,7 +106,8 @@ std::optional<KeyFacts> decode_key_facts(std::string_view bytes) {
                    .grpc = message.grpc(),
                    .redirects_to_result = message.redirects_to_result(),
                    .sender_fields = message.sender_fields(),
-                   .wide_slot = message.wide_slot()};
+                   .wide_slot = message.wide_slot(),
+                   .responded_after = stored_millis(message.responded_after_millis())};
     std::string unknown;
     if (const auto& fields = message.GetReflection()->GetUnknownFields(message); !fields.empty())
         fields.SerializeToString(&unknown);
@@ -115,6 +124,7 @@ std::optional<KeyFacts> decode_key_facts(std::string_view bytes) {
                     .found = message.found(),
                     .trial = message.trial(),
                     .recorded = message.recorded(),
+                    .resolved_after = stored_millis(message.resolved_after_millis()),
                     .unknown = std::move(unknown)});
     return facts;
 }

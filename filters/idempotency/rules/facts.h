@@ -67,6 +67,9 @@ struct RareFacts {
     // unknown outcome or a 5xx has them.
     std::string recorded{};
 
+    // An operator resolved the key as executed this long after its claim. It is 0 if none has.
+    std::chrono::milliseconds resolved_after{};
+
     // These are the encoded facts that a later release has added.
     std::string unknown{};
 
@@ -99,6 +102,10 @@ struct KeyFacts {
 
     // This is 0 unless the key is exclusive (slots.h).
     Slot wide_slot = 0;
+
+    // The response was recorded this long after the claim. It is 0 without one, and in an earlier release's
+    // key.
+    std::chrono::milliseconds responded_after{};
 
     // Null stands for RareFacts{}.
     std::shared_ptr<const RareFacts> rare_facts{};

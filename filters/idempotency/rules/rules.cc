@@ -162,6 +162,12 @@ void make_done(KeyState& key, Completion completion) {
     }
 }
 
+// The result is never 0, which in a fact means that the event has not happened.
+std::chrono::milliseconds time_since_claim(const KeyState& key, Instant now) {
+    return std::max(std::chrono::floor<std::chrono::milliseconds>(now - key.claimed),
+                    std::chrono::milliseconds(1));
+}
+
 Settled recorded_as(const std::shared_ptr<const StoredResponse>& response) {
     return response != nullptr ? Settled::kRecorded : Settled::kRecordedWithoutResponse;
 }
@@ -182,6 +188,7 @@ OwnerStep record_response(KeyState& key, Completion completion, Instant now) {
     } else {
         end_doubt(key);
     }
+    key.facts.responded_after = time_since_claim(key, now);
     make_done(key, std::move(completion));
     return {.write = Write::kState, .settled = recorded_as(key.response), .wake = true};
 }
@@ -445,6 +452,9 @@ Resolved resolve(KeyState& key, const Resolution& resolution, Instant now) {
         if (phase == KeyPhase::kUnknown || resolution.completion.status != 0)
             make_done(key, resolution.completion);
         end_doubt(key);
+        RareFacts rare = key.facts.rare();
+        rare.resolved_after = time_since_claim(key, now);
+        key.facts.set_rare(std::move(rare));
         // A 5xx that the operator has confirmed or supplied must not return to the list with the next retry.
         if (review_of(key) != Review::kNone) key.facts.review = Review::kDone;
         return Resolved::kResolved;

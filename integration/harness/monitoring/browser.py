@@ -16,7 +16,7 @@ from harness.sidecar import wait_until
 
 MISSING = [program for program in ("chromium", "chromedriver") if not shutil.which(program)]
 ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
-KEYS = {"Tab": "\ue004", "Enter": "\ue007", "Left": "\ue012"}
+KEYS = {"Tab": "\ue004", "Enter": "\ue007", "Left": "\ue012", "Space": "\ue00d"}
 
 
 class Browser:
@@ -104,6 +104,11 @@ class Browser:
 
     def text(self, selector="body"):
         return self._call("GET", f"{self._element(selector)}/text")
+
+    def shows(self, selector, text):
+        """Waits until the element exists, and contains the text."""
+        script = "return document.querySelector(arguments[0])?.innerText || ''"
+        wait_until(lambda: text in self.run(script, selector), DEADLINE, f"{text!r} in {selector}", 0.05)
 
     def click_on(self, selector):
         self._call("POST", f"{self._element(selector)}/click")

@@ -109,7 +109,7 @@ class WellFormed(html.parser.HTMLParser):
         assert self.open and self.open.pop() == tag, f"</{tag}> in {self.open}"
 
 
-# The pages with a script are tested in test_page.py and test_keys_page.py.
+# The pages that a script draws are tested in test_page.py and test_keys_page.py.
 @pytest.mark.parametrize("path", [path for path in JSON_PAGES if path != "/idempotency"])
 def test_html_for_a_browser(sidecar, path):
     response = sidecar.admin(path, fields=[("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")])
@@ -117,7 +117,7 @@ def test_html_for_a_browser(sidecar, path):
     assert response.one("content-type") == b"text/html; charset=utf-8"
     page = WellFormed()
     page.feed(response.body.decode())
-    assert not page.open and {"nav", "h1"} <= page.seen and "script" not in page.seen
+    assert not page.open and {"nav", "h1", "time"} <= page.seen
     assert b"default-src 'none'" in response.one("content-security-policy")
 
 
@@ -126,6 +126,17 @@ def test_html_for_a_browser(sidecar, path):
 def test_no_page_may_be_framed(sidecar, path, accept):
     policy = sidecar.admin(path, fields=[("Accept", accept)]).one("content-security-policy")
     assert b"frame-ancestors 'none'" in policy, "a page may be framed"
+
+
+def test_a_members_name_decides_how_its_value_looks():
+    def page(path):
+        return sidecar.admin(path, fields=[("Accept", "text/html")]).body.decode()
+
+    with Sidecar(route("dead", cluster="down") + cluster("down", discover="dns:localhost:1")) as sidecar:
+        assert "<h3>down</h3>" in page("/clusters") and "<h3>dead</h3>" in page("/routes")
+        assert "<dt>Uptime</dt>" in page("/server_info")
+        assert f"127.0.0.1:{sidecar.port}" in page("/server_info")
+        assert '<a href="/ready">' in page("/help") and '<a href="/shutdown">' not in page("/help")
 
 
 def test_html_escapes_what_it_shows():

@@ -1,14 +1,18 @@
 """Tests the admin UI in a real browser: what it shows, how fast, and that it works without a mouse."""
+import contextlib
+import datetime
 import os
 import re
 import signal
 
 import pytest
 
-from harness import clock, not_applicable
+from harness import accepts, clock, not_applicable, toml_table
 from harness.clock import DEADLINE
-from harness.idempotency.keyed import keyed_body, post
+from harness.idempotency.keyed import keyed_body, keyed_route, post
+from harness.leadership.changing_group import ChangingGroup
 from harness.monitoring.browser import MISSING, Browser
+from harness.monitoring.frozen import LedgerProcess, transfer
 from harness.monitoring.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.traffic.resilience import closes, echo
@@ -249,3 +253,106 @@ def test_admin_ui_shows_a_request_that_hangs(browser):
         assert "response head" in browser.text("#requests")
         client.reset()
         wait_until(lambda: "Failed or abandoned\n100 %" in browser.text("#hour"), interval=0.5)
+
+
+def test_a_frozen_service_is_reported_and_its_restart_ends_the_alerts(browser):
+    with contextlib.ExitStack() as stack:
+        ledger = stack.enter_context(LedgerProcess())
+        body = keyed_route() + cluster("app", ledger.port, limits={"hold": "2s"})
+        sidecar = stack.enter_context(Sidecar(body + '[store.keys]\nkind = "memory"\n'))
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        ledger.freeze()
+        clients = [stack.enter_context(sidecar.client()) for _ in range(5)]
+        for number, client in enumerate(clients):
+            client.send(transfer(f"frozen-{number}"))
+        browser.shows("h1", "the service is not responding")
+        assert "connection" in browser.text("#requests")
+
+        for client in clients[1:]:
+            client.reset()
+        browser.shows("#hour", "Requests, last minute\n4\nFailed or abandoned\n100 %")
+        assert "connection or response head" in browser.text(".alerts")
+
+        ledger.kill()
+        assert clients[0].response().status >= 500
+        browser.shows(".alerts", "failed in the last minute")
+        ledger.start()
+        wait_until(lambda: accepts(sidecar.port))
+        with sidecar.client() as client:
+            assert [client.request(transfer(f"good-{number}")).status for number in range(5)] == 5 * [201]
+        browser.shows("h1", "All is well")
+        assert "Requests, last minute\n10" in browser.text("#hour"), "the failures are still in the minute"
+
+
+def test_the_counts_of_a_store_say_since_when_they_count(browser):
+    with app() as shop, Sidecar(keyed_body(shop.port, {"namespace": "shop"})
+                                + '[store.keys]\nkind = "memory"\n') as sidecar:
+        post(sidecar, "order")
+        assert sidecar.reload(sidecar.body.replace('"all"', '"renamed"'))[0] == 200
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        browser.shows("#counted-since",
+                      "since it started. A route that was added or renamed counts from that reload.")
+        assert "Executed*" in browser.text("#keys thead")
+
+
+def test_a_rejected_reload_says_how_many_errors_it_leaves_out(pair, browser):
+    pair.reload("".join(f"typo{number} = 1\n" for number in range(14)) + pair.body)
+    browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+    assert browser.text(".alerts ul li:last-child") == "and 4 more"
+
+
+def test_a_settled_change_of_members_is_at_the_top(browser):
+    with ChangingGroup() as group:
+        lists = {"members": group.listing(1, 2, 3, 4), "previous_members": group.listing(1, 2, 3)}
+        hosts = list(group.hosts.values())
+        group.start_all([group.add("ledger-4", lists)])
+        for host in hosts:
+            host.edit(lists)
+            assert host.shell("outrider reload -c ledger.toml").returncode == 0
+        browser.open(f"http://127.0.0.1:{hosts[0].admin_port}/")
+        browser.shows("#now", "Group ledger: the change of members has settled")
+
+
+def test_linked_pages_format_their_values_in_the_browsers_time_zone():
+    body = route(cluster="down", rate_limit={"rate": 1000000, "burst": 2500})
+    with app(script=lambda exchange: exchange.connection.wait_closed(DEADLINE)) as upstream, \
+            Sidecar(body + cluster("down", upstream.port)) as sidecar, sidecar.client() as client, \
+            Browser() as browser:
+        def shown(path):
+            browser.open(f"http://127.0.0.1:{sidecar.admin_port}{path}")
+            assert "times in UTC+05:30" in browser.text("header") and browser.console_errors() == []
+            assert not re.search(r"\dZ|e\+0|\D (ms|seconds)\b", browser.text("main")), path
+            return browser.text("main")
+
+        browser.command("Emulation.setTimezoneOverride", timezoneId="Asia/Kolkata")
+        client.send(b"GET /export HTTP/1.1\r\nHost: test\r\n\r\n")
+        wait_until(lambda: re.search(r"\n[\d.]+ s GET", shown("/requests")), interval=0.3)
+        utc = datetime.datetime.fromisoformat(browser.run("return document.querySelector('time').dateTime"))
+        assert browser.text("time") == f"{utc + datetime.timedelta(hours=5.5):%F %T}"
+        assert "Rate\n1,000,000\nBurst\n2,500" in shown("/routes")
+        assert "0 ms" not in shown("/clusters")
+        assert not browser.run("return document.querySelector('main .bad')")
+        assert f"Listens on\n127.0.0.1:{sidecar.port}" in shown("/server_info")
+        shown("/"), shown("/idempotency"), shown("/help")
+        browser.click_on("main a[href='/listeners']")
+        browser.shows("h1", "Listeners")
+
+
+def test_batches_pipelines_and_long_names_fit_a_phone():
+    name = "w" * 63
+    body = (toml_table("[node]", {"name": name, "service": name})
+            + route(name, cluster=name, match={"path": "/item"}, batch={"format": "lines"})
+            + route("k" * 63, cluster=name, idempotency={"store": name, "enforce": False})
+            + f'[store.{name}]\nkind = "memory"\n')
+    with app() as upstream, \
+            Sidecar(body + cluster(name, upstream.port, pipelining={"trust_order": True})) as sidecar, \
+            Browser(390, 800) as phone:
+        post(sidecar, None, "/item", b'"open'), post(sidecar, "order"), sidecar.get()
+        for path, part, text in [("/", "#more", "does not match"), ("/idempotency?state=", "#list", "order"),
+                                 ("/idempotency?key=order", "#details", name), ("/routes", "main", name),
+                                 ("/clusters", "main", name), ("/server_info", "main", name)]:
+            phone.open(f"http://127.0.0.1:{sidecar.admin_port}{path}")
+            phone.shows(part, text)
+            assert phone.run("return document.documentElement.scrollWidth") <= 390, path
+            assert phone.run("return [...document.querySelectorAll('.card')]"
+                             ".every(one => one.scrollWidth <= one.clientWidth)"), path

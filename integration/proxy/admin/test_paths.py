@@ -8,6 +8,7 @@ from harness import clock, free_port
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import post_bytes
 from harness.monitoring.exposition import scrape, severities
+from harness.monitoring.frozen import LedgerProcess, transfer
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.traffic.resilience import Gate
 
@@ -117,11 +118,63 @@ def test_a_service_that_freezes_is_critical_although_clients_wait_only_3_s(keep,
         client.reset()
     wait_until(lambda: not any(one["has_client"] for one in sidecar.json("/requests")["requests"]))
     assert overview()["headline"]["text"] == "Requests are failing"
-    assert overview()["minute"]["abandoned"] == 3
+    assert (overview()["minute"]["requests"], overview()["minute"]["abandoned"]) == (23, 3)
+    assert "`connection` or `response head`" in overview()["alerts"][0]["action"]
     assert "the latest clients all gave up" in top(sidecar)
 
     assert sidecar.get("/ok").status == 200
     wait_until(lambda: overview()["headline"]["text"] != "Requests are failing")
+
+
+def alert_ids(sidecar):
+    return [one["id"] for one in sidecar.json("/overview?brief")["alerts"]]
+
+
+def after_a_step(sidecar):
+    clock.advance(1)
+    return alert_ids(sidecar)
+
+
+@pytest.mark.parametrize("key", [None, "k"], ids=["plain", "keyed"])
+def test_a_frozen_service_warns_until_it_responds_although_no_client_gives_up(keep, send, key):
+    ledger = keep(LedgerProcess())
+    sidecar = keep(serving(ledger))
+    ledger.freeze()
+    (client,) = send(sidecar, [transfer(key)])
+    with clock.stopped():
+        assert [after_a_step(sidecar) for _ in range(15)][-1] == ["endpoint_not_responding app"]
+    assert sidecar.json("/overview?brief")["headline"]["text"] == "Cluster app: the service is not responding"
+
+    clock.advance(400)
+    assert client.response().status == 504
+    for _ in range(2):
+        clock.advance(70)
+        alert_ids(sidecar)
+    assert alert_ids(sidecar) == ["endpoint_not_responding app"]
+    ledger.thaw()
+    wait_until(lambda: alert_ids(sidecar) == [])
+
+
+def test_a_slow_request_raises_no_alert_and_the_probe_is_no_request(keep, upstream, send):
+    sidecar = keep(serving(upstream))
+    send(sidecar, [request_bytes("/report")])
+    with clock.stopped():
+        wait_until(lambda: after_a_step(sidecar) == [] and len(upstream.connections) == 2)
+        assert upstream.connections[1].closed_by_proxy.wait(DEADLINE)
+        assert [after_a_step(sidecar) for _ in range(15)] == 15 * [[]]
+    assert (len(upstream.connections), len(upstream.heads)) == (2, 1)
+
+
+def test_overdue_requests_stop_alerting_once_the_route_has_recovered(keep, upstream, send):
+    sidecar = keep(serving(upstream))
+    clients = send(sidecar, 10 * [request_bytes("/export")])
+    clock.advance(5.1)
+    for client in clients:
+        client.reset()
+    wait_until(lambda: sidecar.json("/requests")["count"] == 0)
+    assert "requests_overdue" in alert_ids(sidecar)
+    assert [sidecar.get("/ok").status for _ in range(5)] == 5 * [200]
+    assert [after_a_step(sidecar) for _ in range(7)][-1] == []
 
 
 @pytest.mark.parametrize("target, fields, seconds", [

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "proxy/alerts/headline.h"
+#include "proxy/alerts/traffic_alerts.h"
 
 namespace outrider::proxy::alerts_test {
 namespace {
@@ -56,6 +57,77 @@ TEST(AlertHistory, AlertShorterThanItsGracePeriodIsHidden) {
     EXPECT_EQ(history.update({brief}, at(11)).size(), 1u);
     EXPECT_TRUE(history.update({}, at(12)).empty());
     EXPECT_EQ(history.healthy_since().unix_seconds(), 11);
+}
+
+TEST(AlertDetails, SayHowManyAreMissing) {
+    EXPECT_EQ(first_lines({"a", "b"}, 2), (std::vector<std::string>{"a", "b"}));
+    EXPECT_EQ(first_lines({"a", "b", "c", "d"}, 1), (std::vector<std::string>{"a", "and 3 more"}));
+}
+
+struct RouteOutage : testing::Test {
+    static constexpr Ending kRefused{.status = 502, .error = Failure::kConnectRefused};
+    static constexpr Ending kGaveUp{.client = Ending::Client::kGaveUp};
+
+    void serve(const Ending& ending, int count) {
+        for (int i = 0; i < count; ++i)
+            outcomes.add(static_cast<unsigned>(i % 2), ending, 1ms);
+    }
+
+    std::vector<Alert> sample() {
+        now += 5s;
+        const OutcomeCounts totals = outcomes.read();
+        return traffic_alerts({{.listener = "inbound",
+                                .name = "pay",
+                                .counts = {totals},
+                                .outage = watch.sample(totals, outcomes.successes_since_outage(), now)}});
+    }
+
+    std::vector<Alert> fail_and_recover() {
+        serve(kRefused, 3);
+        serve({.status = 200}, 5);
+        return sample();
+    }
+
+    RouteOutcomes outcomes{2};
+    RecoveryWatch watch;
+    Instant now{1h};
+};
+
+TEST_F(RouteOutage, EndsWithFiveSuccessesAfterItsLastFailure) {
+    serve({.status = 200}, 9);
+    serve(kRefused, 3);
+    serve(kGaveUp, 30);
+    serve({.status = 200}, 4);
+    const std::vector<Alert> alerts = sample();
+    ASSERT_EQ(alerts.size(), 2u);
+    EXPECT_TRUE(alerts[0].action.starts_with("Start the service"));
+    serve({.status = 200}, 1);
+    EXPECT_TRUE(sample().empty());
+}
+
+TEST_F(RouteOutage, DoesNotEndTheAlertAboutAHandlersErrors) {
+    serve({.status = 500}, 1);
+    const std::vector<Alert> alerts = fail_and_recover();
+    ASSERT_EQ(alerts.size(), 1u);
+    EXPECT_EQ(alerts[0].what, "Route pay: 4 of 9 requests failed in the last minute");
+    EXPECT_TRUE(alerts[0].action.starts_with("Expand the route"));
+}
+
+TEST_F(RouteOutage, KeepsItsAlertIfTheServiceKeepsCrashing) {
+    EXPECT_TRUE(fail_and_recover().empty());
+    EXPECT_TRUE(fail_and_recover().empty());
+    const std::vector<Alert> alerts = fail_and_recover();
+    ASSERT_EQ(alerts.size(), 1u);
+    EXPECT_TRUE(is_critical(alerts[0]));
+    EXPECT_TRUE(alerts[0].action.starts_with("The latest requests succeeded"));
+    now += 5min;
+    EXPECT_TRUE(fail_and_recover().empty());
+}
+
+TEST(Headline, ASilentServiceIsNotWorking) {
+    const std::vector<Alert> alerts{alert("app"),
+                                    {.id = {"endpoint_not_responding", "app"}, .what = "silent"}};
+    EXPECT_EQ(headline_of({.alerts = alerts}).text, "silent");
 }
 
 TEST(Headline, WorstProblemComesFirst) {

@@ -49,6 +49,13 @@ TEST(KeyFacts, OfLookupsAndTrialsHaveFixedBytes) {
     EXPECT_EQ(decode_key_facts(bytes), facts);
 }
 
+TEST(KeyFacts, OfTheTimelineHaveFixedBytes) {
+    KeyFacts facts{.responded_after = std::chrono::milliseconds(1)};
+    facts.set_rare({.resolved_after = std::chrono::milliseconds(2)});
+    EXPECT_EQ(encode_facts(facts), "\xa8\1\1\xb0\1\2");
+    EXPECT_EQ(decode_key_facts("\xa8\1\1\xb0\1\2"), facts);
+}
+
 TEST(KeyFacts, AFactOfALaterReleaseSurvivesAChange) {
     const std::string later = "\xfa\7\5later";
     KeyFacts facts = decode_key_facts(later).value();
