@@ -404,6 +404,9 @@ const ACTIONS = new Map(Object.entries({
   },
 }));
 
+// The bar of selected keys floats over the list, and must not cover the row that has the keyboard's focus.
+const show_row = target => target.matches(':focus-visible') && target.closest('li.entry')?.scrollIntoView({block: 'nearest'});
+
 const main = document.getElementById('page');
 main.addEventListener('click', event => ACTIONS.get(event.target.id)?.());
 main.addEventListener('submit', event => {
@@ -425,8 +428,9 @@ main.addEventListener('change', ({target}) => {
     target.checked ? picked.add(target.dataset.entry) : picked.delete(target.dataset.entry);
   }
   draw();
-  target.scrollIntoView({block: 'nearest'});
+  show_row(target);
 });
+main.addEventListener('focusin', ({target}) => show_row(target));
 // The Back button may restore a page whose keys have been resolved since.
 window.addEventListener('pageshow', event => event.persisted && ACTIONS.get('refresh')());
 // Another tab may have changed the key.

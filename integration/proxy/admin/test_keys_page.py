@@ -313,6 +313,9 @@ def test_without_the_sidecar_the_list_gives_no_verdict(shop, browser):
     browser.shows("#notices", "The sidecar is not responding")
     assert browser.text("h1") == "Idempotency keys" and "Nothing to review" not in browser.text()
     wait_until(lambda: not browser.run("return document.querySelector('main .good')"))
+    shop.start()
+    browser.click_on("#refresh")
+    browser.shows("h1", "No keys need review")
 
 
 def test_a_later_attempts_response_is_never_shown_with_an_earlier_attempt(browser):

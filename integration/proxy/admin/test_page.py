@@ -303,7 +303,7 @@ def test_a_rejected_reload_says_how_many_errors_it_leaves_out(pair, browser):
 
 def test_a_settled_change_of_members_is_at_the_top(browser):
     with ChangingGroup() as group:
-        lists = {"members": group.listing(1, 2, 3, 4), "previous_members": group.listing(1, 2, 3)}
+        lists = {"members": group.listing(1, 2, 4), "previous_members": group.listing(1, 2, 3)}
         hosts = list(group.hosts.values())
         group.start_all([group.add("ledger-4", lists)])
         for host in hosts:
