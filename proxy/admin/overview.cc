@@ -257,7 +257,7 @@ void Overview::sample() {
     stores_.poll(server_.stores(), now);
     server_.workers().collect_traffic([this](TrafficReport traffic) {
         traffic_ = std::move(traffic);
-        silent_endpoints_.update(traffic_.long_waits, server_.discovery());
+        silent_endpoints_.update(traffic_.long_waits, server_.health());
         // Evaluate the alerts now, so that their start times are recorded even if the admin UI is not open.
         alerts();
     });

@@ -65,15 +65,13 @@ void SilentEndpoints::Probe::close() {
     if (fd_ >= 0) ::close(std::exchange(fd_, -1));
 }
 
-void SilentEndpoints::update(const LongWaits& waits, const Discovery& discovery) {
-    if (waits.empty() && probes_.empty()) return;
+void SilentEndpoints::update(const LongWaits& waits, const HealthChecker& health) {
     const Instant now = loop_.now();
-    const auto clusters = discovery.endpoints();
     const auto find = [&](const LongWaits::key_type& key) -> const EndpointAddress* {
-        const auto cluster = clusters.find(key.first);
-        if (cluster == clusters.end()) return nullptr;
-        const auto found = std::ranges::find(*cluster->second, key.second, &EndpointAddress::id);
-        return found != cluster->second->end() ? &*found : nullptr;
+        const EndpointSet members = health.members(key.first);
+        if (!members) return nullptr;
+        const auto found = std::ranges::find(*members, key.second, &EndpointAddress::id);
+        return found != members->end() ? &*found : nullptr;
     };
 
     std::erase_if(probes_, [&](const auto& probe) {
@@ -86,7 +84,7 @@ void SilentEndpoints::update(const LongWaits& waits, const Discovery& discovery)
     for (const auto& [key, wait] : waits) {
         const EndpointAddress* const endpoint = find(key);
         // A public server belongs to somebody else, and is often slow by design.
-        if (endpoint == nullptr || !endpoint->health || !endpoint->public_authority.empty()) continue;
+        if (endpoint == nullptr || !endpoint->public_authority.empty()) continue;
         if (endpoint->health->head_at() <= now - kOverdueMin && probes_.size() < silence::kProbesMax)
             probes_.try_emplace(key, *endpoint, now);
     }

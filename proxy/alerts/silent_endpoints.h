@@ -14,7 +14,7 @@
 
 #include "base/member_timer.h"
 #include "base/uv/loop.h"
-#include "proxy/discovery/discovery.h"
+#include "proxy/health/health_checker.h"
 #include "proxy/telemetry/alert.h"
 #include "proxy/telemetry/traffic_report.h"
 
@@ -25,7 +25,7 @@ class SilentEndpoints {
     explicit SilentEndpoints(uv::Loop& loop) : loop_(loop) {}
 
     // Starts the probes that are due, and forgets the endpoints that have left their clusters.
-    void update(const LongWaits& waits, const Discovery& discovery);
+    void update(const LongWaits& waits, const HealthChecker& health);
 
     // Returns one alert for each cluster with an endpoint that has ignored its probe, and has not responded
     // since. The alert outlasts the requests that have caused the probe.

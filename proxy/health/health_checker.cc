@@ -49,6 +49,11 @@ EndpointSet HealthChecker::attach(const std::string& cluster, const EndpointSet&
     return it == clusters_.end() ? endpoints : it->second->attach(endpoints);
 }
 
+EndpointSet HealthChecker::members(const std::string& cluster) const {
+    const auto it = clusters_.find(cluster);
+    return it == clusters_.end() ? nullptr : it->second->members();
+}
+
 CheckReport HealthChecker::report(const std::string& cluster) const {
     const auto it = clusters_.find(cluster);
     return it == clusters_.end() ? CheckReport{} : it->second->count;

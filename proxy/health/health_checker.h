@@ -78,6 +78,9 @@ class HealthChecker {
     // unknown cluster, it returns `endpoints` unchanged.
     EndpointSet attach(const std::string& cluster, const EndpointSet& endpoints);
 
+    // Returns the last result of attach() for this cluster, or null.
+    EndpointSet members(const std::string& cluster) const;
+
     // Returns zeros for an unknown cluster.
     CheckReport report(const std::string& cluster) const;
 

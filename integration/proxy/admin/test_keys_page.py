@@ -45,9 +45,11 @@ def browser():
 
 @pytest.fixture
 def shop():
+    # Without encryption_keys, an operator cannot read a success that sets a cookie.
+    store = toml_table("[store.keys]", {"kind": "memory", "encryption_keys": ["e" * 32]})
     with app(script=pays) as service, Sidecar(
             '[node]\nname = "rebound.test"\n' + keyed_route("refunds", match={"path": "/fails"})
-            + keyed_body(service.port) + '[store.keys]\nkind = "memory"\n') as sidecar:
+            + keyed_body(service.port) + store) as sidecar:
         sidecar.url = f"http://localhost:{sidecar.admin_port}"
         yield sidecar
 
