@@ -117,6 +117,11 @@ std::size_t Stream::send_body(std::span<const std::string_view> slices) {
         wire_.state.body_begin = 0;
     }
 
+    // One read can bring hundreds of small messages, and the buffer should grow only once for them.
+    std::size_t size = wire_.body_out.size();
+    for (const std::string_view slice : slices)
+        size += slice.size();
+    wire_.body_out.reserve(size);
     for (const std::string_view slice : slices)
         wire_.body_out += slice;
     if (wire_.unsent() >= kBlockedAt ||

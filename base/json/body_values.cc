@@ -76,7 +76,11 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
     JsonReader reader(kBodyDepthMax);
     const std::string_view padded = reader.hold(trim_json(text));
     const std::optional<dom::element> root = reader.parse(padded);
-    if (!root) return for_all(unreadable_value("the body is not JSON (" + reader.error() + ")"));
+    if (!root) {
+        BodyValue unreadable = unreadable_value("the body is not JSON (" + reader.error() + ")");
+        unreadable.is_too_deep = reader.error() == JsonReader::kTooDeep;
+        return for_all(unreadable);
+    }
 
     std::vector<BodyValue> values;
     for (const std::string_view pointer : pointers)

@@ -38,6 +38,9 @@ struct BodyValue {
     // as "is absent".
     std::string text;
 
+    // With kUnreadable, this says that the body may be valid, but is nested too deeply.
+    bool is_too_deep = false;
+
     friend bool operator==(const BodyValue&, const BodyValue&) = default;
 };
 

@@ -30,7 +30,7 @@ const char* describe_error(simdjson::error_code code) {
         case simdjson::EMPTY:
             return "it is empty";
         case simdjson::DEPTH_ERROR:
-            return "it is nested too deeply";
+            return JsonReader::kTooDeep;
         case simdjson::UTF8_ERROR:
             return "it is not UTF-8";
         case simdjson::NUMBER_ERROR:

@@ -45,6 +45,7 @@ class JsonReader {
 
     // Says why parse() last failed, in a clause such as "it is empty".
     const std::string& error() const { return error_; }
+    static constexpr const char* kTooDeep = "it is nested too deeply";
 
   private:
     struct Buffers;

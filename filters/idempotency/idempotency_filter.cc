@@ -99,6 +99,9 @@ BodyValue value_of_part(const Context& context, const config::Selector& part) {
 }
 
 BodyValue checked_value(BodyValue value, const config::IdempotencySettings& settings) {
+    // The client may believe that its request is protected. A webhook's sender could not change it.
+    if (value.is_too_deep && !settings.webhook())
+        return {BodyValue::Kind::kMalformed, "is in a body that is nested too deeply"};
     if (value.kind != BodyValue::Kind::kFound) return value;
     // Events with an empty id must not share one key.
     if (value.text.empty()) return {BodyValue::Kind::kAbsent, "is empty"};

@@ -63,6 +63,12 @@ void WorkerPool::create(unsigned count, AccessLogWriter* access_log, TraceExport
     }
     for (auto& worker : workers_)
         worker->set_peers(peers);
+
+    // At first, glibc returns the free end of a heap from 128 KiB on, so each body of 100 KB costs page
+    // faults. Freeing a larger block raises that threshold to twice its size. Unlike mallopt(), this lets the
+    // threshold go on adapting (see "dynamic mmap threshold" in mallopt(3)).
+    void* volatile const block = std::malloc(1 << 20);
+    std::free(block);
 }
 
 // Returns the memory of a traffic burst to the system, once most of the burst is over. The allocator would

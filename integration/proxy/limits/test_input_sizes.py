@@ -31,7 +31,7 @@ def nested(depth):
 
 
 @pytest.mark.parametrize("require", [False, True])
-def test_a_body_that_is_nested_too_deeply_has_no_key(require):
+def test_a_body_that_is_nested_too_deeply_is_not_executed_without_its_key(require):
     def event(depth):
         return f'{{"id": "{depth}", "data": {nested(depth - 1)}}}'.encode()
 
@@ -39,8 +39,8 @@ def test_a_body_that_is_nested_too_deeply_has_no_key(require):
     with app() as service, Sidecar(keyed_body(service.port, keys) + STORE) as sidecar:
         first = post(sidecar, body=event(1000))
         assert_replay(post(sidecar, body=event(1000)), first)
-        assert [post(sidecar, body=event(1025)).status for _ in range(2)] == [400 if require else 200] * 2
-        assert len(service.requests) == (1 if require else 3)
+        assert [post(sidecar, body=event(1025)).status for _ in range(2)] == [400, 400]
+        assert len(service.requests) == 1
 
 
 @pytest.mark.parametrize("chunked", [False, True])
