@@ -145,7 +145,8 @@ def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
             statuses = [post(sidecar, f"order-{n}", target="/transfers").status for n in range(21)]
             assert statuses == [200] * 20 + [429]
             assert post(sidecar, "page", target="/accounts/1").status == 200
-            assert post(sidecar, "other", target="/transfers.json").status == 404
+            for variant in "/transfers.json", "/en/transfers":
+                assert post(sidecar, "other", target=variant).status == 404
             assert len(listed(sidecar)) == 20
 
 
