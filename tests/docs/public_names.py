@@ -45,13 +45,13 @@ def described(kind, schema, path=""):
 
 
 def command_line(outrider):
-    for section in re.split(r"\n#+ ", reference.commands(outrider))[1:]:
-        command = section.partition("\n")[0]
+    for command, _, arguments in reference.command_tree(outrider):
         if command.startswith(NOT_COVERED):
             continue
         yield f"command {command}"
-        for spellings in re.findall(r"^\| `(-[^`]*)`", section, re.M):
-            yield from (f"option {command} {name}" for name in re.findall(r"-[\w-]+", spellings))
+        for spellings, _ in arguments:
+            if spellings.startswith("-"):
+                yield from (f"option {command} {name}" for name in re.findall(r"-[\w-]+", spellings))
 
 
 def admin_api(outrider):

@@ -33,18 +33,38 @@ def entries(text):
         yield name.replace(",", ", ") + (" VALUE" if takes_value else ""), description
 
 
-def commands(outrider, words=()):
+def command_tree(outrider, words=()):
+    """Yields the name, the summary and the arguments of a command, and then of each command below it."""
     text = subprocess.run([outrider, *words, "--help"], capture_output=True, text=True, check=True,
                           timeout=30).stdout
     own, *groups = re.split(r"\n(?:Subcommands|Commands .*):\n", text)
-    title = " ".join(("outrider", *words))
-    rows = [[f"`{name}`", description] for name, description in entries(own)]
-    subcommands = list(entries("".join(groups)))
-    rows += [[f"[{name}](#{title.replace(' ', '-')}-{name})", summary] for name, summary in subcommands]
-    page = f"\n{'###' if len(words) > 1 else '##'} {title}\n\n{text.splitlines()[0]}\n"
-    if rows:
-        page += "\n" + table(["Argument", "Description"], rows)
-    return page + "".join(commands(outrider, (*words, name)) for name, _ in subcommands)
+    yield " ".join(("outrider", *words)), text.splitlines()[0], list(entries(own))
+    for name, _ in entries("".join(groups)):
+        yield from command_tree(outrider, (*words, name))
+
+
+def commands(outrider):
+    """Generates a section for each command. Several options that an earlier command has too share a row."""
+    def link(title):
+        return f"[{title.removeprefix('outrider ')}](#{title.replace(' ', '-')})"
+
+    tree = list(command_tree(outrider))
+    page = "\nCommands: " + ", ".join(link(title) for title, *_ in tree if title.count(" ") == 1) + "\n"
+    first_with = {}
+    for title, summary, arguments in tree:
+        repeated = {}
+        for name, description in arguments:
+            if name.startswith("-") and first_with.setdefault((name, description), title) != title:
+                repeated.setdefault(first_with[name, description], []).append(name)
+        repeated = {earlier: names for earlier, names in repeated.items() if len(names) > 1}
+        rows = [[f"`{name}`", description] for name, description in arguments
+                if not any(name in names for names in repeated.values())]
+        rows += [[", ".join(f"`{name.removesuffix(' VALUE')}`" for name in names), f"As for {link(earlier)}"]
+                 for earlier, names in repeated.items()]
+        page += f"\n{'###' if title.count(' ') > 1 else '##'} {title}\n\n{summary}\n"
+        if rows:
+            page += "\n" + table(["Argument", "Description"], rows)
+    return page
 
 
 def admin_paths(outrider):
