@@ -11,14 +11,15 @@ from apps.real_servers import DOCS
 from apps.guides import configuration
 from harness import Process, accepts, clock, free_port
 from harness.built import PROGRAM
+from harness.guide_text import Section
 from harness.idempotency.keyed import assert_replay, listed, post
 from harness.idempotency.postgres import MISSING, Postgres
 from harness.sidecar import Sidecar, app, apps, request_bytes, run, wait_until
 from harness.wire import RawClient
 
 README = (DOCS.parent / "README.md").read_text()
-TUTORIAL = (DOCS / "tutorial.md").read_text()
-FIRST_FILE = re.search(r"```toml\n(.*?)```", TUTORIAL, re.S)[1]
+TUTORIAL = Section("tutorial", "Run Outrider in front of your own service")
+FIRST_FILE = TUTORIAL.example("tutorial/outrider.toml")
 
 
 class Ledger(Process):
@@ -70,7 +71,7 @@ def transfer(sidecar, key, **options):
 def test_the_first_file_stops_duplicates_at_two_replicas():
     with app() as shop, Postgres() as database:
         lines = FIRST_FILE.replace(":3000", f":{shop.port}").splitlines()
-        url = re.search(r"last two lines of the example with `(.*?)`", TUTORIAL)[1]
+        url = re.search(r"last two lines of the example with `(.*?)`", TUTORIAL.text)[1]
         text = "\n".join([*lines[:-2], url, ""])
         environment = {"DATABASE_URL": database.url()}
         with running(text, environment=environment) as one, running(text, environment=environment) as two:

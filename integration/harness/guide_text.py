@@ -3,6 +3,7 @@ import pathlib
 import re
 
 GUIDES = pathlib.Path(__file__).resolve().parents[2] / "docs"
+EXAMPLES = GUIDES.parent / "examples"
 CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 
@@ -23,6 +24,11 @@ class Section:
                 self.commands.append(span)
             elif " = " in span:
                 self.settings.append(span)
+
+    def example(self, name):
+        """Returns the text of a file in examples/, and asserts that the section links to it."""
+        self.says(f"(../examples/{name})")
+        return (EXAMPLES / name).read_text()
 
     def says(self, words):
         """Asserts that the section has these words. Tests use it for a step without a command."""

@@ -25,7 +25,7 @@ from harness.traffic.resilience import Gate, Turns, closes, status
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
-EXAMPLES = Section("exactly-once", "Handlers that reject requests without a claim").text
+EXAMPLES = Section("exactly-once", "Handlers that reject requests without a claim")
 EXACTLY_ONCE = {"store": "db", "on_unknown": "exactly-once"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'
@@ -35,7 +35,7 @@ RECEIPT = '{"paid": "5 €"}'
 @pytest.fixture(scope="module")
 def postgres():
     with Postgres() as server:
-        server.sql(re.search(r"`(CREATE TABLE payments .*?)`", EXAMPLES)[1]
+        server.sql(re.search(r"`(CREATE TABLE payments .*?)`", EXAMPLES.text)[1]
                    + "; GRANT ALL ON payments, payments_id_seq TO app")
         yield server
 
@@ -59,14 +59,14 @@ def serve(postgres):
 
 
 class Example(Process):
-    """Runs a code block of the documentation."""
+    """Runs a handler that the documentation links to."""
 
     name = "example"
 
     def __init__(self, language, postgres):
         super().__init__()
         self.port = free_port()
-        (self.text,) = re.findall(rf"```{language}\n(.*?)```", EXAMPLES, re.DOTALL)
+        self.text = EXAMPLES.example("handlers/always_mark." + {"python": "py", "js": "js"}[language])
         self.interpreter = [sys.executable, "-c"] if language == "python" else ["node", "-e"]
         self.environment = {"PORT": self.port, "DATABASE_URL": postgres.url("app"),
                             **(node_environment("pg") if language == "js" else {})}

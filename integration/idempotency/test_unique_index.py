@@ -15,7 +15,9 @@ from harness.sidecar import Sidecar, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("mariadbd")]
-CONFIG, TABLE, HANDLER = Section("exactly-once", "Use a unique index instead").blocks
+GUIDE = Section("exactly-once", "Use a unique index instead")
+CONFIG, TABLE = GUIDE.blocks
+HANDLER = GUIDE.example("handlers/unique_index.py")
 
 
 class Handler(Process):

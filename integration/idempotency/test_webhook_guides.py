@@ -31,10 +31,18 @@ def block(title, language):
     return re.search(rf"```{language}\n(.*?)```", section(title), re.S).group(1)
 
 
+def linked(title, suffix):
+    """Returns the text of the one example with this suffix that a section links to."""
+    (path,) = re.findall(rf"\(\.\./(examples/\S+\.{suffix})\)", section(title))
+    return (HERE.parents[1] / path).read_text()
+
+
 def config_of(title):
     """Returns a sender's config file. A section without one lists the lines that differ from Stripe's."""
     if "```toml" in section(title):
         return block(title, "toml")
+    if ".toml)" in section(title):
+        return linked(title, "toml")
     text = block("Stripe", "toml")
     for line, name in re.findall(r"(?m)^    ((\w+) = .*)$", section(title)):
         text, count = re.subn(rf"(?m)^{name} = .*$", line, text)
@@ -50,7 +58,7 @@ class NodeReceiver(Receiver):
     def __init__(self, title, package):
         self.environment = {**node_environment(package), "SECRET": SECRET}
         super().__init__()
-        (self.directory / "receiver.js").write_text(block(title, "js").replace("3000", str(self.port)))
+        (self.directory / "receiver.js").write_text(linked(title, "js").replace("3000", str(self.port)))
 
     def command(self):
         return ["env", *map("=".join, self.environment.items()), "node", "receiver.js"]

@@ -1,6 +1,5 @@
 """Tests [leadership] from a user's point of view: `outrider ctl leadership`, and the services of
 docs/fencing.md."""
-import pathlib
 import re
 import shutil
 import subprocess
@@ -9,10 +8,11 @@ import sys
 import pytest
 
 from harness import accepts, free_port
+from harness.guide_text import Section
 from harness.leadership.ledger_group import Group, append, ctl, settle
 from harness.sidecar import wait_until
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/fencing.md"
+GUIDE = Section("fencing", "Examples in Python and Node.js")
 COMMANDS = {"python": [sys.executable], "js": [shutil.which("node")]}
 
 
@@ -51,7 +51,7 @@ def test_documented_services_refuse_an_outdated_token(language, tmp_path):
     if not COMMANDS[language][0]:
         pytest.skip("node is not installed")
     code = tmp_path / "app"
-    code.write_text(re.search(rf"```{language}\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.S)[1])
+    code.write_text(GUIDE.example("fencing/app." + {"python": "py", "js": "js"}[language]))
     storage = tmp_path / "storage"
     storage.mkdir()
     group = Group()

@@ -235,7 +235,7 @@ def test_the_documented_lines_keep_a_key_beyond_their_container(place):
         box.environment = {"DATABASE_URL": postgres.url(), "PORT": str(box.port)}
         options = [word.replace("3000", str(box.app_port)) for word in words[1:words.index("--")]]
         admin = [] if place == "file" else ["--admin", str(box.admin_port)]
-        box.text = lambda: (with_file.blocks[0].replace("3000", str(box.app_port))
+        box.text = lambda: (with_file.example("one-container/outrider.toml").replace("3000", str(box.app_port))
                             + f'[admin]\nlisten = "127.0.0.1:{box.admin_port}"\n')
         box.command = lambda: [PROGRAM, *options, *admin, "--", *PYTHON]
         with box:
