@@ -14,7 +14,7 @@ from harness.built import PROGRAM
 from harness.guide_text import Section
 from harness.idempotency.keyed import assert_replay, listed, post
 from harness.idempotency.postgres import MISSING, Postgres
-from harness.sidecar import Sidecar, app, apps, request_bytes, run, wait_until
+from harness.sidecar import Sidecar, app, apps, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 
 README = (DOCS.parent / "README.md").read_text()
@@ -153,9 +153,9 @@ def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
 
 def test_the_canary_gets_about_a_tenth():
     with apps("stable", "canary") as (stable, canary):
-        text = configuration("load-balancing", "Traffic splitting",
-                             {':3000"': f':{stable.port}"', ':3001"': f':{canary.port}"'})
-        with running(text) as sidecar, sidecar.client() as client:
+        split = route(**Section("load-balancing", "Traffic splitting").indented())
+        clusters = cluster("stable", stable.port) + cluster("canary", canary.port)
+        with Sidecar(split + clusters) as sidecar, sidecar.client() as client:
             served = collections.Counter(client.request(request_bytes()).one("x-app") for _ in range(500))
     # The bounds are six standard deviations from the mean.
     assert 10 <= served[b"canary"] <= 90 and served[b"stable"] + served[b"canary"] == 500
@@ -167,7 +167,8 @@ def test_each_address_has_its_own_rate_limit():
             return [client.request(request_bytes()).status for _ in range(count)]
 
     def limited(port):
-        return running(configuration("load-balancing", "Rate limiting", {":3000": f":{port}"}))
+        limit = Section("load-balancing", "Rate limiting").indented()
+        return Sidecar(route(cluster="app", **limit) + cluster("app", port))
 
     with app() as shop, limited(shop.port) as sidecar, clock.stopped():
         assert statuses("127.0.0.1", 21) == [200] * 20 + [429]

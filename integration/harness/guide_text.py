@@ -1,6 +1,7 @@
 """Reads the commands and settings of one section of a page in docs/."""
 import pathlib
 import re
+import tomllib
 
 GUIDES = pathlib.Path(__file__).resolve().parents[2] / "docs"
 EXAMPLES = GUIDES.parent / "examples"
@@ -24,6 +25,10 @@ class Section:
                 self.commands.append(span)
             elif " = " in span:
                 self.settings.append(span)
+
+    def indented(self):
+        """Returns the settings in the section's indented lines."""
+        return tomllib.loads("".join(re.findall(r"(?m)^    (.*\n)", self.text)))
 
     def example(self, name):
         """Returns the text of a file in examples/, and asserts that the section links to it."""

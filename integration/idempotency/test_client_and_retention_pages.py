@@ -8,6 +8,7 @@ import tomllib
 import pytest
 import yaml
 
+from harness.guide_text import Section
 from harness.idempotency.keyed import URN, assert_replay, post, problem_of
 from harness.guide_text import GUIDES as DOCS
 from harness.sidecar import Sidecar, app, run
@@ -19,8 +20,10 @@ RETENTION_PAGE = (DOCS / "retention.md").read_text()
 
 @contextlib.contextmanager
 def with_custom_header(home, **service):
-    """Starts a service, and a sidecar with the config file from the client behavior page."""
-    (text,) = re.findall(r"```toml\n(.*?)```", CLIENT_PAGE, re.S)
+    """Starts a service, and a sidecar with the key stores' config file and the client page's settings."""
+    (text,) = Section("key-stores", "Use a config file").blocks
+    (settings,) = re.findall(r"(?m)^    idempotency = { (.*) }$", CLIENT_PAGE)
+    text = text.replace('store = "keys"', f'store = "keys", {settings}')
     with app(**service) as shop:
         text = text.replace(":3000", f":{shop.port}")
         with Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"),

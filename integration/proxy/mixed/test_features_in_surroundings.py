@@ -16,7 +16,6 @@ column, add a Surrounding to SURROUNDINGS. Then fill in TABLE.
 import collections
 import itertools
 import json
-import tomllib
 
 import pytest
 
@@ -156,8 +155,7 @@ def leader(shop, prove):
 
 
 def rate_limit_of_guide():
-    (text,) = Section("load-balancing", "Rate limiting").blocks
-    return tomllib.loads(text)["route"][0]["rate_limit"]
+    return Section("load-balancing", "Rate limiting").indented()["rate_limit"]
 
 
 @feature(route={"rate_limit": {**rate_limit_of_guide(), "rate": 0.001, "burst": 2}},
