@@ -48,7 +48,7 @@ class Payments(http.server.BaseHTTPRequestHandler):
             status, result = 500, {"error": "try again"}
         body = json.dumps(result).encode()
         self.send_response(status)
-        self.send_header("Content-Length", len(body))
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 

@@ -8,7 +8,6 @@ import subprocess
 import pytest
 
 from apps.real_servers import DOCS
-from apps.guides import configuration
 from harness import Process, accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.guide_text import Section
@@ -139,10 +138,9 @@ def test_top_shows_duplicates_and_rejected_retries_with_the_first_file(tmp_path)
 
 def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
     with app() as shop:
-        text = configuration("production", "Protect the key store",
-                             {":3000": f":{shop.port}", "${HOME}": str(tmp_path)})
+        text = Section("production", "Protect the key store from abuse").example("rate-limit/outrider.toml")
         shop.defer_accepts()
-        with running(text) as sidecar, clock.stopped():
+        with with_first_file(shop.port, tmp_path, text) as sidecar, clock.stopped():
             statuses = [post(sidecar, f"order-{n}", target="/transfers").status for n in range(21)]
             assert statuses == [200] * 20 + [429]
             assert post(sidecar, "page", target="/accounts/1").status == 200

@@ -78,8 +78,8 @@ def test_guide_matches_the_sample_apps_source():
                         "Sequelize": "express/shop.js", "SQLAlchemy": "fastapi/shop.py"}.items():
         _, handler = blocks_of_tab(title)
         assert handler in (EXAMPLES / file).read_text().expandtabs(4)
-    (view,) = Section("exactly-once", "Charge a card or call an external API").blocks
-    assert view in (EXAMPLES / "django/shop.py").read_text()
+    card = Section("exactly-once", "Charge a card or call an external API")
+    assert f"def {card.says('pay_by_card')}(" in card.example("frameworks/django/shop.py")
 
 
 def test_without_a_claim_the_mark_is_skipped(postgres, shop):

@@ -37,7 +37,7 @@ class Apollo(GuideProcess):
         self.environment = node_environment("@apollo/server")
         super().__init__()
         self.port = free_port()
-        (source,) = map(ConfigText, SETUP.blocks)
+        source = ConfigText(SETUP.example("graphql/server.js"))
         for old, new in {"4000": str(self.port), **edits}.items():
             source = source.replace(old, new)
         (self.directory / "server.js").write_text(source)

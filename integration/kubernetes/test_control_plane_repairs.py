@@ -49,14 +49,16 @@ def test_recover_from_a_lost_volume(cluster_namespace, shell):
 
 def test_restore_from_a_backup(cluster_namespace, shell):
     namespace, guide = cluster_namespace, Section("control-plane-operations", "Restore on Kubernetes")
-    namespace.server.image(guide.says("busybox:1.36"), "sh", "sleep", "mv", "date", "tar", "test")
+    pod = guide.example("control/restore-pod.yaml")
+    assert "image: busybox:1.36\n" in pod
+    namespace.server.image("busybox:1.36", "sh", "sleep", "mv", "date", "tar", "test")
     shell("outrider ctl snapshot save backup.snap", "outrider ctl kv put greeting overwritten")
     ask, stop, *give_backup = guide.commands
     revision = shell(f"! {ask} 2>&1").split()[-1]
     shell(stop)
     wait_until(lambda: not namespace.pods(), TIMEOUT, "the end of the pods", 1)
     for number in range(3):
-        namespace.apply(guide.blocks[0].replace("-0", f"-{number}").replace("=N", f"={revision}"))
+        namespace.apply(pod.replace("-0", f"-{number}").replace("=N", f"={revision}"))
         shell(f"until kubectl exec restore-{number} -c backup -- test 1; do sleep 1; done",
               *(line.replace("-0", f"-{number}") for line in give_backup),
               f"kubectl delete pod restore-{number}")

@@ -225,6 +225,7 @@ def test_a_file_must_say_where_its_command_listens(tmp_path):
 def test_the_documented_lines_keep_a_key_beyond_their_container(place):
     (dockerfile,) = Section("hosts", "Run Outrider and your service in one Docker container").blocks
     with_file = Section("hosts", "Use a config file")
+    config = with_file.example("one-container/outrider.toml")
     commands = Section("hosts", "Commands for gunicorn, Node.js and Puma").commands
     (line,) = [line for line in commands if "-- node" in line]
     words = {"command": shlex.split(line), "file": shlex.split(with_file.commands[0]),
@@ -235,7 +236,7 @@ def test_the_documented_lines_keep_a_key_beyond_their_container(place):
         box.environment = {"DATABASE_URL": postgres.url(), "PORT": str(box.port)}
         options = [word.replace("3000", str(box.app_port)) for word in words[1:words.index("--")]]
         admin = [] if place == "file" else ["--admin", str(box.admin_port)]
-        box.text = lambda: (with_file.example("one-container/outrider.toml").replace("3000", str(box.app_port))
+        box.text = lambda: (config.replace("3000", str(box.app_port))
                             + f'[admin]\nlisten = "127.0.0.1:{box.admin_port}"\n')
         box.command = lambda: [PROGRAM, *options, *admin, "--", *PYTHON]
         with box:
