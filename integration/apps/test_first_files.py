@@ -8,17 +8,17 @@ import subprocess
 import pytest
 
 from apps.real_servers import DOCS
-from apps.guides import configuration
 from harness import Process, accepts, clock, free_port
 from harness.built import PROGRAM
+from harness.guide_text import Section
 from harness.idempotency.keyed import assert_replay, listed, post
 from harness.idempotency.postgres import MISSING, Postgres
-from harness.sidecar import Sidecar, app, apps, request_bytes, run, wait_until
+from harness.sidecar import Sidecar, app, apps, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 
 README = (DOCS.parent / "README.md").read_text()
-TUTORIAL = (DOCS / "tutorial.md").read_text()
-FIRST_FILE = re.search(r"```toml\n(.*?)```", TUTORIAL, re.S)[1]
+TUTORIAL = Section("tutorial", "Run Outrider in front of your own service")
+FIRST_FILE = TUTORIAL.example("tutorial/outrider.toml")
 
 
 class Ledger(Process):
@@ -70,7 +70,7 @@ def transfer(sidecar, key, **options):
 def test_the_first_file_stops_duplicates_at_two_replicas():
     with app() as shop, Postgres() as database:
         lines = FIRST_FILE.replace(":3000", f":{shop.port}").splitlines()
-        url = re.search(r"last two lines of the example with `(.*?)`", TUTORIAL)[1]
+        url = re.search(r"last two lines of the example with `(.*?)`", TUTORIAL.text)[1]
         text = "\n".join([*lines[:-2], url, ""])
         environment = {"DATABASE_URL": database.url()}
         with running(text, environment=environment) as one, running(text, environment=environment) as two:
@@ -138,22 +138,22 @@ def test_top_shows_duplicates_and_rejected_retries_with_the_first_file(tmp_path)
 
 def test_production_guide_limits_untrusted_clients_storage_and_paths(tmp_path):
     with app() as shop:
-        text = configuration("production", "Protect the key store",
-                             {":3000": f":{shop.port}", "${HOME}": str(tmp_path)})
+        text = Section("production", "Protect the key store from abuse").example("rate-limit/outrider.toml")
         shop.defer_accepts()
-        with running(text) as sidecar, clock.stopped():
+        with with_first_file(shop.port, tmp_path, text) as sidecar, clock.stopped():
             statuses = [post(sidecar, f"order-{n}", target="/transfers").status for n in range(21)]
             assert statuses == [200] * 20 + [429]
             assert post(sidecar, "page", target="/accounts/1").status == 200
-            assert post(sidecar, "other", target="/transfers.json").status == 404
+            for variant in "/transfers.json", "/en/transfers":
+                assert post(sidecar, "other", target=variant).status == 404
             assert len(listed(sidecar)) == 20
 
 
 def test_the_canary_gets_about_a_tenth():
     with apps("stable", "canary") as (stable, canary):
-        text = configuration("load-balancing", "Traffic splitting",
-                             {':3000"': f':{stable.port}"', ':3001"': f':{canary.port}"'})
-        with running(text) as sidecar, sidecar.client() as client:
+        split = route(**Section("load-balancing", "Traffic splitting").indented())
+        clusters = cluster("stable", stable.port) + cluster("canary", canary.port)
+        with Sidecar(split + clusters) as sidecar, sidecar.client() as client:
             served = collections.Counter(client.request(request_bytes()).one("x-app") for _ in range(500))
     # The bounds are six standard deviations from the mean.
     assert 10 <= served[b"canary"] <= 90 and served[b"stable"] + served[b"canary"] == 500
@@ -165,7 +165,8 @@ def test_each_address_has_its_own_rate_limit():
             return [client.request(request_bytes()).status for _ in range(count)]
 
     def limited(port):
-        return running(configuration("load-balancing", "Rate limiting", {":3000": f":{port}"}))
+        limit = Section("load-balancing", "Rate limiting").indented()
+        return Sidecar(route(cluster="app", **limit) + cluster("app", port))
 
     with app() as shop, limited(shop.port) as sidecar, clock.stopped():
         assert statuses("127.0.0.1", 21) == [200] * 20 + [429]

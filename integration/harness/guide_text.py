@@ -1,8 +1,10 @@
 """Reads the commands and settings of one section of a page in docs/."""
 import pathlib
 import re
+import tomllib
 
 GUIDES = pathlib.Path(__file__).resolve().parents[2] / "docs"
+EXAMPLES = GUIDES.parent / "examples"
 CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 
@@ -23,6 +25,15 @@ class Section:
                 self.commands.append(span)
             elif " = " in span:
                 self.settings.append(span)
+
+    def indented(self):
+        """Returns the settings in the section's indented lines."""
+        return tomllib.loads("".join(re.findall(r"(?m)^    (.*\n)", self.text)))
+
+    def example(self, name):
+        """Returns the text of a file in examples/, and asserts that the section links to it."""
+        self.says(f"(../examples/{name})")
+        return (EXAMPLES / name).read_text()
 
     def says(self, words):
         """Asserts that the section has these words. Tests use it for a step without a command."""
