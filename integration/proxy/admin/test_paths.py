@@ -135,6 +135,7 @@ def after_a_step(sidecar):
     return alert_ids(sidecar)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [None, "k"], ids=["plain", "keyed"])
 def test_a_frozen_service_warns_until_it_responds_although_no_client_gives_up(keep, send, key):
     ledger = keep(LedgerProcess())
@@ -155,6 +156,7 @@ def test_a_frozen_service_warns_until_it_responds_although_no_client_gives_up(ke
     wait_until(lambda: alert_ids(sidecar) == [])
 
 
+@pytest.mark.slow
 def test_a_slow_request_raises_no_alert_and_the_probe_is_no_request(keep, upstream, send):
     sidecar = keep(serving(upstream))
     send(sidecar, [request_bytes("/report")])
