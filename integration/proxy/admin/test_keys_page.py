@@ -285,7 +285,7 @@ def test_after_a_release_the_list_shows_which_callers_entry_it_was(shop, browser
     post_as(shop, "order-1", "bob", target="/fails")
     search(browser, shop, "order-1")
     lists(browser, "order-1", "order-1")
-    browser.click_on(".entries input")
+    browser.click_on(".entries li:has(.pill.bad) input")
     resolve(browser, "not-executed")
     assert failed in browser.text("#notices") and failed in browser.text(".released")
     assert "Released" in browser.text(".released")
