@@ -37,7 +37,7 @@ def pair():
         yield sidecar
 
 
-def test_admin_ui_shows_an_ejected_endpoint_within_two_seconds(pair, browser):
+def test_admin_ui_shows_an_ejected_endpoint(pair, browser):
     browser.open(f"http://127.0.0.1:{pair.admin_port}/")
     assert browser.text("h1") == "All is well"
     eject(pair)
