@@ -1,11 +1,8 @@
 #include "base/uv/buffer_loans.h"
 
 #include <algorithm>
-#include <utility>
 
-#include <netinet/tcp.h>
-
-#include "base/uv/acceptor.h"
+#include "base/uv/loop.h"
 #include "base/uv/socket_option.h"
 
 namespace outrider::uv {
@@ -21,8 +18,6 @@ constexpr Duration kPieceWait = std::chrono::milliseconds(1);
 
 // After this many small pieces in a row, the sender counts as slow, and its bytes are passed on as they come.
 constexpr unsigned kTimeoutsMax = 2;
-
-constexpr Duration kOutputLoanTerm = std::chrono::milliseconds(100);
 
 }  // namespace
 
@@ -62,25 +57,6 @@ void InputLoan::await(int bytes) {
 void InputLoan::on_timeout(Instant) {
     ++timeouts_;
     await(1);
-}
-
-void OutputLoan::renew() {
-    Loop& loop = sink_.loop();
-    if (!active()) {
-        if (!loop.budget().may_lend(kBytes)) return;
-        charge_.set(loop.budget(), kBytes);
-        set_option(sink_.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kBytes);
-    }
-    loop.schedule(*this, kOutputLoanTerm);
-}
-
-void OutputLoan::on_timeout(Instant) {
-    if (sink_.unsent() > kUnsentMax) {
-        renew();
-        return;
-    }
-    set_option(sink_.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentMax);
-    charge_.clear();
 }
 
 }  // namespace outrider::uv

@@ -1,5 +1,5 @@
-// Lends large socket buffers to a few transfers of large bodies. Through the usual buffers, such a body moves
-// in pieces of about 100 KB, and each piece costs a wake-up and several system calls.
+// Lends large receive buffers to a few transfers of large bodies. Through the usual buffers, such a body
+// moves in pieces of about 100 KB, and each piece costs a wake-up and several system calls.
 //
 // A loan only allows the kernel to hold more. What it actually holds is measured and counted as for any other
 // socket. Budget::may_lend() limits the sum of all loans.
@@ -15,7 +15,6 @@
 namespace outrider::uv {
 
 class Loop;
-class TcpStream;
 
 // A large receive buffer. The socket keeps it after the body, because the peer has been offered the window,
 // and a buffer that shrinks drops packets.
@@ -26,6 +25,8 @@ class InputLoan final : private Timer {
   public:
     // The socket must have a buffer of a fixed size. Returns null if the budget or the kernel refuses.
     static std::unique_ptr<InputLoan> take(Loop& loop, int fd);
+
+    ~InputLoan() override { await(1); }
 
     // Says that the current body has exactly this many more bytes.
     void expect(std::uint64_t bytes) { expected_ = bytes; }
@@ -49,25 +50,6 @@ class InputLoan final : private Timer {
 
     // Counts the pieces in a row that stayed small.
     unsigned timeouts_ = 0;
-};
-
-// Raises a socket's limit on unsent bytes, so that it takes a large piece at once. The loan ends by itself
-// once the splices have stopped and the peer has read their bytes.
-class OutputLoan final : private Timer {
-  public:
-    static constexpr int kBytes = 2 << 20;
-
-    explicit OutputLoan(TcpStream& sink) : sink_(sink) {}
-
-    // Begins or extends the loan, if the budget allows it.
-    void renew();
-    bool active() const { return charge_.bytes() != 0; }
-
-  private:
-    void on_timeout(Instant now) override;
-
-    TcpStream& sink_;
-    LoanCharge charge_;
 };
 
 }  // namespace outrider::uv

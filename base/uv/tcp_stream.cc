@@ -649,7 +649,6 @@ void TcpStream::close(bool reset) {
     memory_.clear();
     unread_.clear();
     input_loan_.reset();
-    output_loan_.reset();
     forget_wide_window();
     reader_.leave_list();
     postponed_link_.leave_list();
@@ -677,13 +676,22 @@ std::size_t TcpStream::read_limit_for_sink() const {
     return room >= kRead + kRead / 2 ? kLargeRead : kRead;
 }
 
+// A large piece must fit into the peer's window. Bytes that waited in our socket would count as sent for the
+// timeouts, and would stay in the kernel after close().
 std::size_t TcpStream::splice_limit_for_sink() const {
-    if (!output_loan_ || !output_loan_->active()) return read_limit_for_sink();
+    // Linux 5.4 added tcpi_snd_wnd, which glibc's tcp_info does not have.
+    struct {
+        char earlier_members[228];
+        std::uint32_t peer_window;
+    } info{};
+    socklen_t size = sizeof info;
+    ::getsockopt(fd(), IPPROTO_TCP, TCP_INFO, &info, &size);
+
     const auto memory = socket_memory(fd());
-    const std::int64_t room = std::min<std::int64_t>(memory[SK_MEMINFO_SNDBUF], OutputLoan::kBytes) -
+    const std::int64_t room = std::int64_t{std::min(info.peer_window, memory[SK_MEMINFO_SNDBUF] / 16 * 15)} -
                               memory[SK_MEMINFO_WMEM_QUEUED];
-    return static_cast<std::size_t>(
-        std::clamp<std::int64_t>(room * 15 / 16, kRead, SplicePipe::kTransferMax));
+    if (room <= std::int64_t{kLargeRead}) return read_limit_for_sink();
+    return static_cast<std::size_t>(std::min<std::int64_t>(room, SplicePipe::kTransferMax));
 }
 
 bool TcpStream::end_arrived() {

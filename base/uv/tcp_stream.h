@@ -341,7 +341,7 @@ class TcpStream {
     bool make_room_for_wide_window();
     void record_window_use(std::size_t bytes);
     void take_over_window(TcpStream& from);
-    void borrow_buffers(TcpStream& sink);
+    void borrow_buffer();
 
     // Call this whenever input has left the socket.
     void on_input_taken(std::size_t bytes) {
@@ -377,7 +377,6 @@ class TcpStream {
     std::unique_ptr<Fallback> fallback_;  // while connecting to localhost
     std::unique_ptr<Timer> peer_watch_;   // see watch_peer()
     std::unique_ptr<InputLoan> input_loan_;
-    std::unique_ptr<OutputLoan> output_loan_;
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
 

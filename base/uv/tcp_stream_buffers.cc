@@ -137,17 +137,12 @@ void TcpStream::take_over_window(TcpStream& from) {
 }
 
 // A distant peer needs no loan, because the kernel grows its buffer.
-void TcpStream::borrow_buffers(TcpStream& sink) {
-    if (!input_loan_ && is_near_ && window_.state != Window::State::kNarrow) {
-        input_loan_ = InputLoan::take(loop_, fd());
-        if (input_loan_) {
-            small_receive_buffer_ = false;
-            loop_.pipe_.enlarge();
-        }
-    }
-    if (!input_loan_ || !sink.is_near_) return;
-    if (!sink.output_loan_) sink.output_loan_ = std::make_unique<OutputLoan>(sink);
-    sink.output_loan_->renew();
+void TcpStream::borrow_buffer() {
+    if (input_loan_ || !is_near_ || window_.state == Window::State::kNarrow) return;
+    input_loan_ = InputLoan::take(loop_, fd());
+    if (!input_loan_) return;
+    small_receive_buffer_ = false;
+    loop_.pipe_.enlarge();
 }
 
 }  // namespace outrider::uv

@@ -2,6 +2,10 @@
 #include <algorithm>
 #include <utility>
 
+#include <netinet/tcp.h>
+
+#include "base/uv/acceptor.h"
+#include "base/uv/socket_option.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::uv {
@@ -19,7 +23,7 @@ bool TcpStream::accepts_splice() const {
     const SpliceOffer offer = splice_offer();
     if (offer.sink == nullptr || !offer.sink->accepts_splice()) return false;
 
-    if (input_loan_ || offer.bytes >= kLargeRead) borrow_buffers(*offer.sink);
+    if (offer.bytes >= kLargeRead) borrow_buffer();
     if (input_loan_) input_loan_->expect(offer.bytes);
 
     // A small piece is cheaper to copy. It may also keep a whole page of the network card alive, which the
@@ -31,8 +35,10 @@ bool TcpStream::accepts_splice() const {
     // whose response is longer than its Content-Length.
     if (arrived > offer.bytes) return false;
 
-    loop_.next_splice_ = {.sink = offer.sink,
-                          .bytes = std::min(arrived, offer.sink->splice_limit_for_sink())};
+    const bool may_be_large = arrived > kLargeRead && offer.sink->is_near_;
+    const std::size_t limit =
+        may_be_large ? offer.sink->splice_limit_for_sink() : offer.sink->read_limit_for_sink();
+    loop_.next_splice_ = {.sink = offer.sink, .bytes = std::min(arrived, limit)};
     return true;
 }
 
@@ -56,7 +62,13 @@ void TcpStream::splice_once() {
     // The sink's headers may still wait in the outbox, and sending them may block or break the sink.
     loop_.flush();
     SplicePipe::Transfer moved;
-    if (sink.accepts_splice()) moved = loop_.pipe_.transfer(fd(), sink.fd(), plan.bytes);
+    if (sink.accepts_splice()) {
+        // The kernel applies its limit on unsent bytes before it sends any of a piece.
+        const bool is_large = plan.bytes > kLargeRead;
+        if (is_large) set_option(sink.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, 2 * SplicePipe::kTransferMax);
+        moved = loop_.pipe_.transfer(fd(), sink.fd(), plan.bytes);
+        if (is_large) set_option(sink.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentMax);
+    }
     const std::size_t taken = moved.taken;
 
     // After kSmall, the next input is read in the ordinary way.

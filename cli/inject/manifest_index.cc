@@ -69,9 +69,10 @@ std::vector<std::vector<std::string>> label_choices(const Json& selector) {
 // Without labels, such as in the usual rule for DNS, an egress peer concerns only the pods that use one of
 // the rule's ports.
 std::vector<std::vector<std::string>> egress_choices(const Json& rule, const Json& peer) {
-    if (peer.contains("ipBlock") && !may_contain_pods(peer)) return {};
+    const bool is_block = !at(peer, "ipBlock").is_null();
+    if (is_block && !may_contain_pods(peer)) return {};
     std::vector<std::vector<std::string>> choices = label_choices(at(peer, "podSelector"));
-    if (!peer.contains("ipBlock") && (choices.empty() || !choices.front().empty())) return choices;
+    if (!is_block && (choices.empty() || !choices.front().empty())) return choices;
 
     const Json& ports = items_of(at(rule, "ports"));
     if (std::ranges::any_of(ports, is_range)) return {{ranges_term(rule)}};
@@ -203,9 +204,13 @@ std::vector<EgressPeer> ManifestIndex::egress_to(const Json& object, const Json&
     std::vector<std::string> terms = label_terms(labels);
     for (const Json& port : items_of(ports))
         terms.push_back(port_term(port));
-    for (const auto& [term, rule] : rules_with_ranges_) {
-        if (matters(*rule)) terms.push_back(term);
+    const auto [ranges, is_new] = ranges_that_matter_.try_emplace(ports);
+    if (is_new) {
+        for (const auto& [term, rule] : rules_with_ranges_) {
+            if (matters(*rule)) ranges->second.push_back(term);
+        }
     }
+    terms.insert(terms.end(), ranges->second.begin(), ranges->second.end());
 
     std::vector<EgressPeer> found;
     for (const std::size_t position : positions_of(object, kEgressPeerKind, terms)) {

@@ -77,7 +77,8 @@ class ManifestIndex {
     std::vector<Manifest*> selecting(const Json& object, std::string_view kind, const Json& labels) const;
 
     // Finds the egress peers that may lead to such a pod. A peer that names no label is found only if its
-    // rule lists one of the numbers or names in `ports`, or has a range of ports and `matters`.
+    // rule lists one of the numbers or names in `ports`, or has a range of ports and `matters`, whose
+    // result may depend only on the rule and on `ports`.
     std::vector<EgressPeer> egress_to(const Json& object, const Json& labels, const Json& ports,
                                       FunctionRef<bool(const Json& rule)> matters) const;
 
@@ -104,6 +105,9 @@ class ManifestIndex {
 
     // Has one rule for each distinct list of ports with a range, by that list's term.
     std::map<std::string, const Json*> rules_with_ranges_;
+
+    // Remembers the terms of those rules that matter, for each value of `ports`.
+    mutable std::map<Json, std::vector<std::string>> ranges_that_matter_;
 };
 
 }  // namespace outrider::cli

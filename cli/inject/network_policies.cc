@@ -112,7 +112,11 @@ std::vector<EgressPeer> egress_to(const Workload& workload, const InjectPlan& pl
     const Json ports = Json::array({plan.port, plan.application_port(), plan.port_name,
                                     port_name(plan.application_port(), plan.containers), ""});
     return workload.input().egress_to(workload.object(), workload.labels(), ports, [&](const Json& rule) {
-        return opens_sidecar(rule, plan) || !missing_ports(workload, plan, rule).empty();
+        // A rule that admits both ports by their numbers, or neither at all, needs no change.
+        const bool admits_sidecar = admitted_up_to(rule, plan.port) != 0;
+        if (admitted_up_to(rule, plan.application_port()) != 0) return !admits_sidecar;
+        return admits_sidecar || admits_application(rule, plan) ||
+               admitted_up_to(rule, plan.application_port(), plan.port_name) != 0;
     });
 }
 

@@ -240,7 +240,7 @@ void describe(FieldVisitor& v, StoreSettings& s) {
                     "`url`. Outrider [rereads it](../retention.md#read-the-password-from-a-file), so the "
                     "password can rotate."});
     v.list("encryption_keys", s.encryption_keys, parse_secret, {1, 4},
-           {.unset = "none: responses are stored unencrypted",
+           {.unset = "none: most responses are stored unencrypted",
             .values = "keys of 32 to 256 characters",
             .secret = true,
             .doc = "[Encrypts stored responses](../retention.md#encrypt-stored-responses) at rest. The first "

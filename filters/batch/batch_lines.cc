@@ -202,8 +202,9 @@ std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos) {
     // Version 1 of the API calls microseconds "u", and version 2 calls them "us". The two must not be mixed
     // up, because version 1 reads an unknown name as nanoseconds.
     const std::string_view micros = take_until(target, '?').ends_with("/v2/write") ? "us" : "u";
-    const auto [kind, unit] = form_value(target, "precision");
-    if (kind == BodyValue::Kind::kAbsent || unit.empty() || unit == "n" || unit == "ns")
+    const BodyValue precision = form_value(target, "precision");
+    const std::string& unit = precision.text;
+    if (precision.kind == BodyValue::Kind::kAbsent || unit.empty() || unit == "n" || unit == "ns")
         return std::to_string(unix_nanos);
     return unit == micros ? std::to_string(unix_nanos / 1000) : "";
 }

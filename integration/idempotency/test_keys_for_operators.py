@@ -228,6 +228,7 @@ def test_an_absent_key_has_its_possible_reasons(subject):
     reasons = {one["title"]: one["text"] for one in found(sidecar, key)["reasons"]}
     assert "(3h)" in reasons["It has expired"] and "429" in reasons["Its status is not stored"]
     assert "only the keys of this replica" in reasons["It was never seen"]
+    del reasons["It is a request ID"]  # only the search accepts one
     done = keys_command(sidecar, "show", key)
     assert done.returncode == 1 and all(text in done.stderr for text in reasons.values())
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cerrno>
 
+#include <fmt/format.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -34,6 +35,8 @@ void SilentEndpoints::Probe::advance(Instant now) {
 }
 
 bool SilentEndpoints::Probe::gets_reaction(Instant now) {
+    // A host that was reset has forgotten the connection, and would never react to it.
+    if (sent_fin_ && now - opened_ >= silence::kResultLasts) sent_fin_ = false;
     if (!sent_fin_ && now - opened_ >= silence::kConnectTime) close();
     const std::vector<uv::SocketAddress> addresses = uv::addresses_to_try(endpoint_.address);
     int error = 0;
@@ -88,6 +91,9 @@ void SilentEndpoints::update(const LongWaits& waits, const HealthChecker& health
         if (endpoint->health->head_at() <= now - kOverdueMin && probes_.size() < silence::kProbesMax)
             probes_.try_emplace(key, *endpoint, now);
     }
+    cluster_sizes_.clear();
+    for (const auto& [key, probe] : probes_)
+        cluster_sizes_[key.first] = health.members(key.first)->size();
     poll();
 }
 
@@ -110,8 +116,12 @@ std::vector<Alert> SilentEndpoints::alerts() {
 
     std::vector<Alert> out;
     for (auto& [cluster, lines] : by_cluster) {
+        const std::size_t size = cluster_sizes_[cluster];
+        const std::string who = lines.size() == size ? "the service is"
+                                                     : fmt::format("{} of {} endpoints {}", lines.size(),
+                                                                   size, lines.size() == 1 ? "is" : "are");
         out.push_back({.id = {"endpoint_not_responding", cluster},
-                       .what = "Cluster " + cluster + ": the service is not responding",
+                       .what = "Cluster " + cluster + ": " + who + " not responding",
                        .action =
                            "Check whether its process is stopped or deadlocked, or all its workers are busy. "
                            "/requests shows the requests that are waiting.",

@@ -61,6 +61,7 @@ class SilentEndpoints {
 
     uv::Loop& loop_;
     std::map<LongWaits::key_type, Probe> probes_;
+    std::map<std::string, std::size_t> cluster_sizes_;  // for the clusters in probes_
     MemberTimer<&SilentEndpoints::poll> poll_timer_{*this};
 };
 

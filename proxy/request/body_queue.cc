@@ -70,11 +70,25 @@ bool BodyQueue::blocks_its_peer(const Reader& waiter) const {
 
 void BodyQueue::find_blocked_peers(Instant now) {
     std::erase_if(blocked_peers_, [now](const auto& peer) { return now >= peer.second; });
+    std::map<std::string_view, Instant> received_at;
     for (const Reader& reader : reading_) {
-        const std::string_view peer = reader.multiplexing_peer();
-        if (!peer.empty() && now - reader.received_at_ >= kStalledAfter)
+        Instant& latest = received_at[reader.multiplexing_peer()];
+        latest = std::max(latest, reader.received_at_);
+    }
+    for (const auto& [peer, latest] : received_at) {
+        if (!peer.empty() && now - latest >= kStalledAfter)
             blocked_peers_[std::string(peer)] = now + kPeerBlockedFor;
     }
+}
+
+// More reservations would not help such a peer, because it may be unable to send their bodies too.
+bool BodyQueue::peer_has_stalled_body(const Reader& waiter, Instant now) {
+    const std::string_view peer = waiter.multiplexing_peer();
+    if (peer.empty()) return false;
+    for (const Reader& reader : reading_) {
+        if (now - reader.received_at_ >= kStalledAfter && reader.multiplexing_peer() == peer) return true;
+    }
+    return false;
 }
 
 void BodyQueue::refuse_blocking_waiters(Instant now) {
@@ -114,7 +128,8 @@ void BodyQueue::on_timeout(Instant now) {
         const Reader* const oldest = reading_.front();
         const bool stalls = oldest != nullptr && now - oldest->since_ >= kStalledAfter;
         if (fits(first->reservation_, first->wanted_) ||
-            (stalls && !blocks_its_peer(*first) && has_spare_room(loop_.budget(), first->wanted_))) {
+            (stalls && !blocks_its_peer(*first) && !peer_has_stalled_body(*first, now) &&
+             has_spare_room(loop_.budget(), first->wanted_))) {
             grant(*first);
             first->on_reserved();
         } else if (now - first->since_ >= kWaitMax) {

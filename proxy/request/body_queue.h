@@ -93,6 +93,7 @@ class BodyQueue final : private Timer {
   private:
     bool fits(const Reservation& reservation, std::size_t bytes) const;
     Reader* find_too_slow(Instant now);
+    bool peer_has_stalled_body(const Reader& waiter, Instant now);
     bool blocks_its_peer(const Reader& waiter) const;
     void find_blocked_peers(Instant now);
     void refuse_blocking_waiters(Instant now);

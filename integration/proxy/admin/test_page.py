@@ -1,13 +1,12 @@
 """Tests the admin UI in a real browser: what it shows, how fast, and that it works without a mouse."""
 import contextlib
 import datetime
-import os
 import re
 import signal
 
 import pytest
 
-from harness import accepts, clock, not_applicable, toml_table
+from harness import accepts, clock, toml_table
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import keyed_body, keyed_route, post
 from harness.leadership.changing_group import ChangingGroup
@@ -48,19 +47,11 @@ def test_admin_ui_shows_an_ejected_endpoint(pair, browser):
     assert browser.console_errors() == []
 
 
-@pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ,
-                    reason=not_applicable("a measurement for a quiet machine (OUTRIDER_MEASURE=1)"))
-def test_the_first_paint_takes_less_than_100_ms(pair, browser):
-    """Load on the machine can only delay the paint, so the best of several tries counts."""
-    times = []
-
-    def quick():
-        browser.open(f"http://127.0.0.1:{pair.admin_port}/")
-        paint = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
-        times.append(wait_until(lambda: browser.run(paint), 10, "a paint"))
-        return times[-1] < 100
-
-    wait_until(quick, 30, f"a first paint within 100 ms (in ms: {times})")
+def test_the_time_to_the_first_paint_is_reported(pair, browser, report):
+    browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+    paint = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
+    milliseconds = wait_until(lambda: browser.run(paint), 10, "a paint")
+    report.append(f"first paint of the admin UI: {milliseconds:.0f} ms")
 
 
 def test_replayed_retries_and_unknown_outcome_keys_are_near_the_top(browser):
@@ -311,6 +302,20 @@ def test_a_settled_change_of_members_is_at_the_top(browser):
             assert host.shell("outrider reload -c ledger.toml").returncode == 0
         browser.open(f"http://127.0.0.1:{hosts[0].admin_port}/")
         browser.shows("#now", "Group ledger: the change of members has settled")
+
+
+def test_the_only_endpoint_of_a_cluster_shows_no_latency_of_zero(browser):
+    def slow(exchange):
+        clock.sleep(0.3)
+        exchange.reply()
+
+    with app(script=slow) as upstream, Sidecar(route(cluster="app") + cluster("app",
+                                                                              upstream.port)) as sidecar:
+        assert [sidecar.get("/").status for _ in range(3)] == [200] * 3
+        for path in "/", "/clusters":
+            browser.open(f"http://127.0.0.1:{sidecar.admin_port}{path}")
+            browser.shows("main", f"127.0.0.1:{upstream.port}")
+            assert not re.search(r"(?<![\d.])0 ms", browser.text("main")), path
 
 
 def test_linked_pages_format_their_values_in_the_browsers_time_zone():

@@ -157,6 +157,19 @@ def test_a_frozen_service_warns_until_it_responds_although_no_client_gives_up(ke
 
 
 @pytest.mark.slow
+def test_one_frozen_endpoint_of_two_is_not_called_the_service(keep, send):
+    frozen, working = keep(LedgerProcess()), keep(LedgerProcess())
+    sidecar = keep(Sidecar(route(cluster="app") + cluster("app", frozen.port, working.port)))
+    frozen.freeze()
+    for client in [keep(sidecar.client()) for _ in range(6)]:
+        client.send(request_bytes("/accounts/1"))
+    with clock.stopped():
+        wait_until(lambda: "endpoint_not_responding app" in after_a_step(sidecar))
+    assert "Cluster app: 1 of 2 endpoints is not responding" in str(sidecar.json("/overview?brief"))
+    frozen.thaw()
+
+
+@pytest.mark.slow
 def test_a_slow_request_raises_no_alert_and_the_probe_is_no_request(keep, upstream, send):
     sidecar = keep(serving(upstream))
     send(sidecar, [request_bytes("/report")])

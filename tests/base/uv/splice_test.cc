@@ -2,7 +2,9 @@
 #include <array>
 #include <csignal>
 
+#include <linux/sockios.h>
 #include <netinet/tcp.h>
+#include <sys/ioctl.h>
 
 #include "base/uv/acceptor.h"
 #include "base/uv/socket_option.h"
@@ -197,7 +199,6 @@ class Loans : public Splice {
         EXPECT_TRUE(receiver.take() == bytes);
     }
     int receive_buffer() const { return get_option(in.fd(), SOL_SOCKET, SO_RCVBUF); }
-    int unsent_max() const { return get_option(out.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT); }
     Budget& budget() { return run.loop().budget(); }
     std::size_t eighth() { return static_cast<std::size_t>(budget().bytes_max()) / 8; }
 
@@ -217,11 +218,25 @@ TEST_F(Loans, TheNextMessageIsNotKeptWaitingAndTheBufferDoesNotShrink) {
     in.offered = body.size();
     pass(body);
     EXPECT_EQ(get_option(in.fd(), SOL_SOCKET, SO_RCVLOWAT), 1);
-    ASSERT_TRUE(run.until([&] { return unsent_max() == kUnsentMax; }));
     EXPECT_GE(receive_buffer(), 2 << 20);
     EXPECT_FALSE(budget().may_lend(eighth()));
     run.in_event([&] { in.close(); });
     EXPECT_TRUE(budget().may_lend(eighth()));
+}
+
+// Such bytes would count as sent for the timeouts, and would outlive the socket.
+TEST_F(Loans, AReceiverThatStopsLeavesLittleInOurSocket) {
+    set_option(out.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentMax);
+    in.offered = 42 * body.size();
+    pass(body);
+    receiver.stop_reading();
+    for (int i = 0; i < 40; ++i)
+        sender.send(body);
+    ASSERT_TRUE(run.until([&] { return out.blocked(); }));
+    int unsent = 0;
+    ASSERT_EQ(::ioctl(out.fd(), SIOCOUTQNSD, &unsent), 0);
+    EXPECT_LE(unsent, SplicePipe::kTransferMax);
+    EXPECT_EQ(get_option(out.fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT), kUnsentMax);
 }
 
 TEST_F(Loans, TheyShareAnEighthOfTheBudget) {

@@ -96,6 +96,9 @@ TEST(ManifestIndex, APolicyIsFoundFromThePodsThatItsEgressLeadsTo) {
     EXPECT_EQ(input.egress_to("two", "{app: shop}", 80), "bde");
     EXPECT_EQ(input.egress_to("one", "{app: shop}", 81), "ab");
     EXPECT_EQ(input.selecting("one", "NetworkPolicy", "{app: caller}"), "abcde");
+
+    Indexed with_null("[" + policy("a", "{ipBlock: null, podSelector: {matchLabels: {app: shop}}}") + "]");
+    EXPECT_EQ(with_null.egress_to("one", "{app: shop}", 80), "a");
 }
 
 // Each workload adds `each` to the end of the input, after one `head`. NAME stands for the workload's name.
