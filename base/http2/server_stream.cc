@@ -243,8 +243,8 @@ void ServerStream::on_stream_drained() {
 void ServerStream::finish(std::span<const http::Field> trailers) {
     require(response_started_ && !response_finished_, "a response ends once, after it began");
     send_end(trailers);
-    wire().state.output_held = state_.drain_bytes != 0 && state_.receiving && !state_.awaits_continue &&
-                               wire().state.head == Wire::State::Output::kReady;
+    wire().state.output_held = state_.drain_bytes != 0 && !wire().state.end_received &&
+                               !state_.awaits_continue && wire().state.head == Wire::State::Output::kReady;
     if (wire().state.output_held) state_.linger.emplace(connection_->loop().now());
     end_response();
 }
