@@ -47,6 +47,8 @@ void TcpStream::fix_receive_buffer_if_near() {
     is_near_ = info.tcpi_rtt != 0 && std::chrono::microseconds(info.tcpi_rtt) < kNearRoundTrip;
     if (!is_client_ && info.tcpi_rcv_ssthresh != 0) {
         if (info.tcpi_rcv_ssthresh <= kNarrowWindowMax) {
+            // The kernel would otherwise widen the window by itself.
+            lock_receive_buffer(fd());
             window_.state = Window::State::kNarrow;
             return;
         }
@@ -131,8 +133,8 @@ bool TcpStream::make_room_for_wide_window() {
 // bounds the input. A full fixed buffer would stall all streams from a proxy in front of Outrider, and
 // HAProxy 2.6 then opens streams out of order. Before Linux 5.14, the size stays fixed.
 void TcpStream::take_over_window(TcpStream& from) {
-    unlock_buffers(fd());
     window_.state = from.window_.state;
+    if (window_.state != Window::State::kNarrow) unlock_buffers(fd());
     if (window_.state == Window::State::kWide) count_wide_window();
 }
 

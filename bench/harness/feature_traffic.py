@@ -178,12 +178,13 @@ def key_rows() -> Iterator[Row]:
         yield against_plain(f"Key on trial, {label}", keyed(STORES["memory"], ", enforce = false"), new)
 
         orders = Wire(service="bulk")
-        lookup = ', lookup = { path = "/orders/{json:/id}", match = { "/id" = "{json:/id}" } }'
+        in_body = ', key = ["json:/id"]'
+        lookup = in_body + ', lookup = { path = "/orders/{json:/id}", match = { "/id" = "{json:/id}" } }'
         order = http1("/orders", "--key", "unique", body=compact(document(SIZES[label], id=KEY)), clients=8,
                       slowness=12)
         yield Row(f"New key with a lookup, {label}",
                   under(keyed(STORES["memory"], lookup, orders, 'match.path = "/orders"'), order),
-                  baselines={"no lookup": under(keyed(STORES["memory"], wire=orders), order)})
+                  baselines={"no lookup": under(keyed(STORES["memory"], in_body, orders), order)})
 
 
 def on_both_cores(start: Starter) -> Starter:

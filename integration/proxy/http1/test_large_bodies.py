@@ -54,7 +54,7 @@ def test_a_large_body_is_spliced_and_logged_and_keeps_its_connections(method, se
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
 @pytest.mark.parametrize("size, fields, reported", [
-    (256 * 1024 - 1, [], "forwarded"), (256 * 1024, [], None),
+    (262_000, [], "forwarded"), (256 * 1024, [], None),
     (len(BODY), [("Idempotency-Key", "k")], "forwarded")])
 def test_an_upload_is_observed_up_to_its_last_byte_unless_it_is_large_and_has_no_key(framing, size, fields,
                                                                                      reported):

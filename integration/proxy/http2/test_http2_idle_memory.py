@@ -11,7 +11,7 @@ from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, app, cluster, route
 
 CLIENTS = 50
-LARGE = "~" * 12_000  # does not compress, so it fills three pages of the buffer
+LARGE = b"~" * 12_000  # does not compress, so it fills three pages of the buffer
 
 
 def resident_kib(sidecar):
@@ -21,7 +21,7 @@ def resident_kib(sidecar):
 
 @pytest.mark.unsanitized
 def test_quiet_connections_release_their_frame_buffers():
-    with app(script=lambda exchange: exchange.reply(fields=[("X-Large", LARGE)])) as upstream, \
+    with app(script=lambda exchange: exchange.reply(fields=[(b"X-Large", LARGE)])) as upstream, \
             Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, \
             contextlib.ExitStack() as stack:
         clients = [stack.enter_context(FrameClient(sidecar.port)) for _ in range(CLIENTS)]
@@ -31,7 +31,7 @@ def test_quiet_connections_release_their_frame_buffers():
             clock.advance(1.1)
             clock.advance(1.1)
             assert busy - resident_kib(sidecar) >= CLIENTS * 12
-        assert {client.get().heads[0][b"x-large"] for client in clients} == {LARGE.encode()}
+        assert {client.get().heads[0][b"x-large"] for client in clients} == {LARGE}
 
 
 def test_a_stream_that_is_open_on_both_sides_survives_a_quiet_time():

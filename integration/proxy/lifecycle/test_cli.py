@@ -123,7 +123,8 @@ def test_validate_names_the_upgrade_steps_that_a_file_shows(written):
                   + cluster("app", 1) + '[store.db]\nurl = "postgresql://db/shop"\n'
                   + '[store.old]\nurl = "redis://db"\npassword_file = "/absent"\n'
                   + '[control]\nendpoints = ["127.0.0.1:1"]\n[trace]\nendpoint = "127.0.0.1:1"\n'
-                  + '[tls]\nca = "/absent"\n[leadership.group]\nbackend = "control"\n')
+                  + '[tls]\ncertificate = "/absent"\nkey = "/absent"\n'
+                  + f'[leadership.group]\nbackend = "control"\nsecret = "{"s" * 32}"\n')
     assert {("PostgreSQL", "store db"), ("routes that inherit keys", "route slow")} <= set(named())
 
     # The changelog's other groups concern things that no config file shows.

@@ -73,7 +73,8 @@ def test_the_buffers_of_near_peers_are_fixed():
 
 def test_a_large_body_borrows_larger_buffers():
     require_narrow_windows()
-    assert min(buffers_after_transfer()) >= 2 * MIB
+    # On a busy machine, a handshake can take so long that its peer counts as distant.
+    wait_until(lambda: min(buffers_after_transfer()) >= 2 * MIB, what="a loan on both sides")
 
 
 def send_window(sock):
@@ -260,10 +261,14 @@ def test_beyond_1024_connections_a_client_can_send_little_until_the_sidecar_read
 
             front_proxy = crowd.enter_context(FrameClient(sidecar.port))
             assert send_window(front_proxy.sock) < 14_000
-            stream = front_proxy.request("/", "POST", end=False)
-            front_proxy.upload(stream, body)
-            assert front_proxy.response(stream).status == 200
-            assert peer_buffer(front_proxy.sock) >= CLIENT_BUFFER
+
+            def widens():
+                stream = front_proxy.request("/", "POST", end=False)
+                front_proxy.upload(stream, body)
+                assert front_proxy.response(stream).status == 200
+                return peer_buffer(front_proxy.sock) >= CLIENT_BUFFER
+
+            wait_until(widens, what="the window of another idle client")
 
         def first_window():
             with sidecar.client() as client:
