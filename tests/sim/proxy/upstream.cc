@@ -27,7 +27,7 @@ void Upstream::serve() {
     if (!request_ && reader_.read_head()) {
         if (reader_.has("options * ")) {  // a probe for the service
             busy_ = true;
-            socket_.peer_send("HTTP/1.1 204 No Content\r\n\r\n");
+            socket_.peer_send("HTTP/1.1 204 No Content\r\nOutrider-Service: confirmed\r\n\r\n");
             socket_.peer_close();
             return;
         }

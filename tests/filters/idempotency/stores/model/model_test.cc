@@ -286,6 +286,10 @@ class Comparison {
         if (is_lost) {
             server_->lose(granted.claim.request);
             ++seen_["given back"];
+            // The owner never learned when an operator resolved the key before its late response.
+            RareFacts rare = key.facts.rare();
+            rare.resolved_after = {};
+            key.facts.set_rare(std::move(rare));
         }
         server_->settle(command);
     }
