@@ -87,8 +87,10 @@ def test_a_stream_without_an_upload_to_finish_is_reset_with_its_response(subject
     assert sidecar.reload(route(respond={"status": 403}))[0] == 200
     with FrameClient(sidecar.port) as client:
         response = client.response(client.request("/", "POST", [field], end=False))
-        client.barrier()
+        responded = clock.now()
+        client.until(lambda: response.reset is not None)
         assert (response.ended, response.reset) == (True, f.NO_ERROR)
+        assert clock.now() - responded < 1.5  # Any other upload gets at least 2 s to finish.
 
 
 def resets_after_responding(size):
