@@ -265,7 +265,12 @@ def test_the_sidecar_filters_by_route_status_and_time_and_finds_the_newest(subje
     assert newest("newest=9") == ["lost", "failed", "paid", "old"]
     assert newest("newest=2") == ["lost", "failed"]
     assert newest("newest=9&status=5xx") == ["failed", "old"] and newest("status=201") == ["paid"]
-    assert newest("newest=9&since=1h&state=unknown") == ["lost"] and newest("since=0") == []
+    assert newest("newest=9&since=1h&state=unknown") == ["lost"]
+
+    # A database that several tests share has its own clock, which is ahead of ours on a busy machine.
+    last = datetime.datetime.fromisoformat(look(sidecar, "lost", route=name)["claimed"])
+    clock.sleep(max(last.timestamp() - clock.wall(), 0) + 0.01)
+    assert newest("since=0") == []
 
     since = datetime.datetime.fromisoformat(look(sidecar, "old", route=name)["claimed"])
     since += datetime.timedelta(seconds=2)
