@@ -28,11 +28,14 @@ def says(status, body=b"no", fields=()):
 def behind(sidecar, app, requests, first, queued=True):
     """Sends the request `first`, and then queues `requests` behind it. The script of `app` must block the
     upstream call for `first`. Yields the client of `first`, and a list of the other clients."""
-    before = len(app.requests)
+    def calls():
+        return sum(request.target != b"/healthz" for request in list(app.requests))
+
+    before = calls()
     with contextlib.ExitStack() as stack:
         leader = stack.enter_context(RawClient(sidecar.port))
         leader.send(first)
-        assert app.wait_for(lambda: len(app.requests) == before + 1)
+        assert app.wait_for(lambda: calls() == before + 1)
         clients = []
         for number, data in enumerate(requests):
             client = stack.enter_context(RawClient(sidecar.port))
