@@ -206,9 +206,7 @@ def test_isolated_pod_keeps_its_guaranteed_qos_class(restricted, tmp_path):
 
 @pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricted):
-    block = re.search(r"```yaml\n(apiVersion: v1\nkind: Pod\n.*?)```",
-                      (REPOSITORY / "docs/control-plane-operations.md").read_text(), re.S)
-    admit(restricted, yaml.safe_load(block[1]))
+    admit(restricted, yaml.safe_load((REPOSITORY / "examples/control/restore-pod.yaml").read_text()))
 
 
 @pytest.mark.parametrize("address", ["10.0.0.7", "fd00::7"])
