@@ -31,5 +31,6 @@ target_sources(admin_query_fuzz PRIVATE ${CMAKE_SOURCE_DIR}/proxy/pages/html_pag
 outrider_embed(admin_query_fuzz ${CMAKE_SOURCE_DIR}/proxy/pages/elements.js outrider::proxy::kElementsScript)
 outrider_embed(admin_query_fuzz ${CMAKE_SOURCE_DIR}/proxy/pages/keys_page.js outrider::proxy::kKeysScript)
 outrider_embed(admin_query_fuzz ${CMAKE_SOURCE_DIR}/proxy/pages/keys_resolve.js outrider::proxy::kKeysResolveScript)
+outrider_embed(admin_query_fuzz ${CMAKE_SOURCE_DIR}/proxy/pages/linked_page.js outrider::proxy::kLinkedScript)
 outrider_embed(admin_query_fuzz ${CMAKE_SOURCE_DIR}/proxy/pages/overview_page.js outrider::proxy::kOverviewScript)
 outrider_embed(admin_query_fuzz ${CMAKE_SOURCE_DIR}/proxy/admin/openapi_components.json outrider::proxy::kOpenApiComponents)
