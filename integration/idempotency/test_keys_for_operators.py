@@ -267,10 +267,8 @@ def test_the_sidecar_filters_by_route_status_and_time_and_finds_the_newest(subje
     assert newest("newest=9&status=5xx") == ["failed", "old"] and newest("status=201") == ["paid"]
     assert newest("newest=9&since=1h&state=unknown") == ["lost"]
 
-    # A database that several tests share has its own clock, which is ahead of ours on a busy machine.
-    last = datetime.datetime.fromisoformat(look(sidecar, "lost", route=name)["claimed"])
-    clock.sleep(max(last.timestamp() - clock.wall(), 0) + 0.01)
-    assert newest("since=0") == []
+    # A database has its own clock, which can be ahead of the sidecar's on a busy machine.
+    wait_until(lambda: newest("since=0") == [], clock.DEADLINE, "no key of age 0")
 
     since = datetime.datetime.fromisoformat(look(sidecar, "old", route=name)["claimed"])
     since += datetime.timedelta(seconds=2)
