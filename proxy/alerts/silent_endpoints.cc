@@ -86,7 +86,7 @@ void SilentEndpoints::update(const LongWaits& waits, const HealthChecker& health
     });
     for (const auto& [key, wait] : waits) {
         const EndpointAddress* const endpoint = find(key);
-        // A public server belongs to somebody else, and is often slow by design.
+        // Do not probe third-party servers, which may be slow by design.
         if (endpoint == nullptr || !endpoint->public_authority.empty()) continue;
         if (endpoint->health->head_at() <= now - kOverdueMin && probes_.size() < silence::kProbesMax)
             probes_.try_emplace(key, *endpoint, now);
