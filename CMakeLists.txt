@@ -1,8 +1,8 @@
 cmake_minimum_required(VERSION 3.22)
 set(CMAKE_BUILD_TYPE RelWithDebInfo CACHE STRING "RelWithDebInfo is what users run; Debug has assertions")
 project(outrider LANGUAGES C CXX)
-# project() accepts no suffix such as "-rc.2". scripts/package and scripts/publish read this line.
-set(OUTRIDER_VERSION 1.0.0-rc.2)
+# project() accepts no suffix such as "-rc.3". scripts/package and scripts/publish read this line.
+set(OUTRIDER_VERSION 1.0.0-rc.3)
 add_compile_definitions(OUTRIDER_VERSION="${OUTRIDER_VERSION}")
 
 set(CMAKE_CXX_STANDARD 20)

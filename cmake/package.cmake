@@ -3,7 +3,7 @@ include(GNUInstallDirs)
 
 # A package must have a contact email address, and the project does not have one.
 set(CPACK_PACKAGE_CONTACT "The outrider authors <no-reply@outrider.invalid>")
-# dpkg sorts 1.0.0~rc.2 before 1.0.0. It would take the suffix of 1.0.0-rc.2 for a later revision.
+# dpkg sorts 1.0.0~rc.3 before 1.0.0. It would take the suffix of 1.0.0-rc.3 for a later revision.
 string(REPLACE "-" "~" CPACK_PACKAGE_VERSION ${OUTRIDER_VERSION})
 string(TIMESTAMP now "%a, %d %b %Y %H:%M:%S +0000" UTC)
 file(WRITE ${CMAKE_BINARY_DIR}/changelog "outrider (${CPACK_PACKAGE_VERSION}) unstable; urgency=medium

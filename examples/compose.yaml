@@ -3,12 +3,12 @@
 services:
   # Replace this service with yours. Do not publish its ports, or clients could bypass Outrider.
   app:
-    image: outrider:1.0.0-rc.2
+    image: outrider:1.0.0-rc.3
     command: [ledger, --listen, "0.0.0.0:3000"]
     restart: unless-stopped
 
   outrider:
-    image: outrider:1.0.0-rc.2
+    image: outrider:1.0.0-rc.3
     # Compose turns $$ into $. Outrider expands the variable itself, so `ps` does not show the password.
     command: [run, --to, "app:3000", --listen, ":8080", --service, shop, --keys, "$${KEYS_URL}"]
     environment:

@@ -118,7 +118,7 @@ class ClientHandler {
     // closed, reset or stalled for read_timeout. This call must not end the stream.
     virtual bool on_early_response_end(std::span<const Field> /*trailers*/) { return false; }
 
-    // The response is complete. In a tunnel, only the upstream's direction has ended.
+    // The response is complete, or the tunnel has ended.
     virtual void on_response_end(std::span<const Field> trailers) = 0;
 
     // The stream has ended without a complete response.

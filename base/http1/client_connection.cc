@@ -54,10 +54,7 @@ void ClientConnection::write_owned_body(std::string body) {
 }
 
 void ClientConnection::request_finished() {
-    if (response_ == Response::kTunnel) {
-        shutdown_write();
-        return;
-    }
+    if (response_ == Response::kTunnel) shutdown_write();
     request_ = Request::kFinished;
     restart_timeouts();
 }
@@ -294,6 +291,7 @@ bool ClientConnection::on_head() {
             return false;
         }
         chunked_ = false;
+        request_ = Request::kWriting;
         begin_response(Response::kTunnel);
         // Switch from watch_peer() to plain TCP keepalive, which gives up later. An idle tunnel then survives
         // a short network outage.
@@ -373,7 +371,13 @@ void ClientConnection::on_eof() {
     }
 
     if (response_ == Response::kTunnel) {
-        handler_->on_response_end({});
+        // The upstream may have closed only its own direction.
+        if ((request_ != Request::kFinished || blocked()) && handler_->on_early_response_end({})) {
+            response_ = Response::kEndedEarly;
+            restart_timeouts();
+        } else {
+            handler_->on_response_end({});
+        }
         return;
     }
 

@@ -131,7 +131,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     //
     //   kNotBegun -> kWriting              the handler has written the first byte
     //   kNotBegun, kWriting -> kFinished   the handler has written the last byte, which may still be queued
-    //   kFinished -> kWriting              a write has failed, so the upstream missed part of the request
+    //   kFinished -> kWriting              a write has failed, so the upstream missed part of the request;
+    //                                      or a tunnel has begun
     enum class Request : std::uint8_t { kNotBegun, kWriting, kFinished };
 
     // The reading side of an exchange. bind() resets it.
@@ -139,6 +140,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     //   kAwaited -> kReceiving      the final head has arrived
     //   kAwaited -> kTunnel         a 101 response has arrived
     //   kReceiving -> kEndedEarly   the response is complete, and the handler goes on sending the request
+    //   kTunnel -> kEndedEarly      the upstream's FIN has arrived, and the handler goes on sending
     enum class Response : std::uint8_t { kAwaited, kReceiving, kEndedEarly, kTunnel };
 
     // After a failed write the connection still reads, because the response may have arrived.

@@ -156,6 +156,7 @@ bool Http1ServerStream::keep_receiving() {
 void Http1ServerStream::end_early(std::span<const Field> trailers) {
     write_end(trailers);
     chunked_ = false;  // finish() writes nothing more
+    if (tunnel_) connection_->shutdown_write();
 }
 
 void Http1ServerStream::abort() {

@@ -127,6 +127,10 @@ std::optional<Resolution> NameSearch::on_answers(FamilyAnswers answers, KnownNam
     } else if (failed != answers.end() && std::ranges::none_of(answers, &FamilyAnswer::no_such_name)) {
         if (failed->error->failure == ResolveFailure::kTimeout) return source_gone_.value_or(*failed->error);
         if (!skipped_) skipped_ = failed->error;
+        const std::string& last = candidates_.back();
+        const bool may_be_public_namesake =
+            last.size() < candidate().size() && last != known.source && std::ranges::count(last, '.') > 1;
+        if (next_ == 0 && may_be_public_namesake) candidates_.pop_back();
     }
 
     ++next_;

@@ -9,6 +9,8 @@
 //     answer are not failures.
 //   * The search continues after a server failure, as in the C library, but never past a failing source.
 //     Otherwise an outage of the cluster's DNS would send `pay.shop` to the public host of that name.
+//   * For the same reason, a failure of the first search domain, which is the cluster's own, rules out the
+//     name itself, unless it is the source or has no dot. Later domains may be broken for good.
 //   * A timeout ends the search, because each further candidate would probably take as long.
 #pragma once
 

@@ -113,7 +113,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: outrider
-          image: outrider:1.0.0-rc.2
+          image: outrider:1.0.0-rc.3
           args: ["control", "-c", "/etc/outrider/control.toml"]
           env:
             - name: POD_NAME

@@ -4,4 +4,4 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [control.yaml]
 images:
-  - { name: outrider, newName: outrider, newTag: 1.0.0-rc.2 }   # set newName to the image in your registry
+  - { name: outrider, newName: outrider, newTag: 1.0.0-rc.3 }   # set newName to the image in your registry

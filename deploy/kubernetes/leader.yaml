@@ -91,7 +91,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: app
-          image: outrider:1.0.0-rc.2
+          image: outrider:1.0.0-rc.3
           args: ["ledger"]            # a sample service that listens on loopback
           lifecycle:
             preStop: { sleep: { seconds: 10 } }   # keep serving until leadership is handed over
@@ -108,7 +108,7 @@ spec:
       # The rest is a copy of sidecar/sidecar.yaml that uses this file's ConfigMap.
       initContainers:
         - name: outrider
-          image: outrider:1.0.0-rc.2
+          image: outrider:1.0.0-rc.3
           restartPolicy: Always       # native sidecar: starts before your service and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:

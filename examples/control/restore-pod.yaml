@@ -14,7 +14,7 @@ spec:
       volumeMounts: [{ name: data, mountPath: /var/lib/outrider }, { name: backup, mountPath: /backup }]
   containers:
     - name: restore
-      image: registry.example/outrider:1.0.0-rc.2
+      image: registry.example/outrider:1.0.0-rc.3
       args: ["ctl", "snapshot", "restore", "/backup/snap", "--config=/etc/outrider/control.toml", "--revision=N"]
       env:
         - { name: POD_NAME, value: outrider-control-0 }

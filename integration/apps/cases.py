@@ -187,7 +187,7 @@ ALONE = [
     trait("absolute target", target=b"http://app.example:8080/page?a"),
     trait("body", size=100, habit="finish_late"),
     responds("half-close before a slow response", "half_close_and_wait", wait=1),
-    sends("upgrade", *WEBSOCKET) + responds("tunnel that the server half-closes", "talk_on", listen=1),
+    sends("upgrade", *WEBSOCKET) + responds("upgrade", "talk_on", listen=1),
     responds("hangup", hangup=1),
     sends_body("body") + responds("hangup", hangup=1),
     responds("two lengths", fields="Content-Length: 20"),

@@ -67,6 +67,20 @@ def test_removing_callers_requires_allow_and_stricter_local_configs_are_named(se
                POLL_INTERVAL)
 
 
+def test_a_deployment_that_removes_a_caller_is_not_ready_until_the_version_does_so_too(service):
+    old, = service.start(says("own"), size=1)
+    service.apply(says("open"), "--now").ends(0)
+    new = service.new("new", CLOSED).start()
+    service.sidecars.append(new)
+    service.registered(ready=False)
+    wait_until(lambda: "admits callers" in new.page("/ready")[1] or new.page("/ready")[0] == 200, DEADLINE,
+               "the refusal", POLL_INTERVAL)
+    assert (old.page("/ready")[0], new.page("/ready")[0]) == (200, 503), "the new sidecar is ready"
+    service.apply(CLOSED, "--now").ends(0)
+    service.registered()
+    assert statuses(service) == {403}
+
+
 @pytest.mark.parametrize("way_out", ["apply", "undo"])
 def test_a_deployed_file_that_a_version_overrides_raises_an_alert(service, way_out):
     def deploy(name, routes):

@@ -196,8 +196,10 @@ def test_a_store_that_is_down_at_the_start_is_checked_when_it_works():
         with Sidecar(shop.body(keyed(**BY_TENANT))) as sidecar:
             assert post(sidecar).status == 200
             shop.store.redis.start()
-            wait_until(lambda: b"its scope changes" in sidecar.admin("/ready").body)
+            wait_until(lambda: post(sidecar, "k").status != 503
+                       or b"its scope changes" in sidecar.admin("/ready").body, interval=0.001)
             problem_of(post(sidecar, "k"), 503, "store")
+            assert heads(shop.app) == 2, "the retry was executed before the check"
 
 
 def test_the_note_has_no_header_values_and_a_limited_number_of_layouts():

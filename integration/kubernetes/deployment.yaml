@@ -17,7 +17,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: app
-          image: registry.example/outrider:1.0.0-rc.2
+          image: registry.example/outrider:1.0.0-rc.3
           command: ["outrider", "ledger", "--listen", "[::]:3000", "--quiet"]
           ports:
             - { name: http, containerPort: 3000 }

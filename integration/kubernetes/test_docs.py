@@ -147,7 +147,7 @@ IN_ORDER = ["Add the sidecar to a Deployment", "Customize the sidecar configurat
 
 def load_images(cluster):
     cluster.outrider_image(IMAGE)
-    cluster.outrider_image("outrider:1.0.0-rc.2")
+    cluster.outrider_image("outrider:1.0.0-rc.3")
     cluster.image("redis:7", "redis-server")
 
 

@@ -62,7 +62,7 @@ def test_a_release_gets_the_sidecar_and_is_rolled_back(namespace, shell):
     original = template(namespace)
 
     shell(UPGRADE)
-    assert template(namespace)["spec"]["initContainers"][0]["image"] == "registry.example/outrider:1.0.0-rc.2"
+    assert template(namespace)["spec"]["initContainers"][0]["image"] == "registry.example/outrider:1.0.0-rc.3"
     for _ in range(2):
         shell(UPGRADE + " --post-renderer-args=--leader")
         assert template(namespace)["spec"]["serviceAccountName"] == "shop-outrider"

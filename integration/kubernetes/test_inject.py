@@ -23,7 +23,7 @@ PAUSE = "          lifecycle: { preStop: { sleep: { seconds: 10 } } }\n         
 def shop(namespace, port):
     """Returns manifests for one replica that sleeps before it stops. Without that sleep, any rollout would
     fail requests, even without a sidecar."""
-    return (DEPLOYMENT.replace("registry.example/outrider:1.0.0-rc.2", namespace.server.outrider_image())
+    return (DEPLOYMENT.replace("registry.example/outrider:1.0.0-rc.3", namespace.server.outrider_image())
             .replace("3000", str(port)).replace("replicas: 2", "replicas: 1")
             .replace("          ports:\n", PAUSE))
 

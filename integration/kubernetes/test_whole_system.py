@@ -19,7 +19,7 @@ from harness.protocols.pki import ROOT
 from harness.guide_text import Section
 from harness.sidecar import ConfigText, wait_until
 
-IMAGE = "registry.example/outrider:1.0.0-rc.2"
+IMAGE = "registry.example/outrider:1.0.0-rc.3"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "control-plane"
 GUARDED_BY_THE_CONTROL_PLANE = """

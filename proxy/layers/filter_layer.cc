@@ -55,12 +55,20 @@ bool passes_key_on(const filters::Context& context) {
     return settings->key_is_standard_header() && passes(settings->key.front().name);
 }
 
+bool rejects_if_store_fails(const Request& request) {
+    const config::IdempotencySettings& keys = *request.route->settings->idempotency;
+    return request.context.key != nullptr && !keys.content() &&
+           keys.on_store_error == config::OnStoreError::kReject;
+}
+
 // True if the request's key may be in a store under an ID that this sidecar would not look for. A
 // trial counts too, because one that starts on enforced keys needs --allow keys.
 bool may_miss_key(const Request& request) {
     if (request.context.key == nullptr && request.context.trial_key == nullptr) return false;
     for (const auto* keys = request.route->idempotency.get(); keys != nullptr; keys = keys->previous.get()) {
-        if (keys->store->refuses_routes.load(std::memory_order_relaxed)) return true;
+        // The check sets the second flag before it clears the first.
+        if (keys->store->awaits_check_of_routes && rejects_if_store_fails(request)) return true;
+        if (keys->store->refuses_routes) return true;
     }
     return false;
 }

@@ -305,6 +305,7 @@ void Call::begin_tunnel(http::ResponseHead& head) {
 
     attempt_.record_status(101);
     accept(Response::kTunnel, 101);
+    upload_ = Upload::kMayOutliveResponse;
 
     // Switch the body to tunnel mode first, because on_head() delivers the client's first tunnel bytes.
     request_->body.begin_tunnel();
@@ -345,7 +346,6 @@ void Call::attempt_end(std::span<const http::Field> trailers) {
     unregister();
     request_->body.start_discarding();
     if (response_ == Response::kTunnel) {
-        // The upstream has closed its direction, which ends the whole tunnel.
         attempt_.cancel(AttemptOutcome::kSuccess, /*failed=*/false);
     } else {
         attempt_.succeeded();

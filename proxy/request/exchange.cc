@@ -338,7 +338,8 @@ void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime v
 }
 
 bool Exchange::on_early_end(std::span<const http::Field> trailers) {
-    if (detached() || !(delivery_.keeps_receiving || client_->request_complete())) return false;
+    const bool is_tunnel = context().status == 101;
+    if (detached() || !(delivery_.keeps_receiving || is_tunnel || client_->request_complete())) return false;
     delivery_.ended_early = true;
     client_->end_early(trailers);
     return true;

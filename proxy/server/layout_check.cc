@@ -20,7 +20,8 @@ class LayoutCheck::Watch {
         if (!busy_) check_.loop_.schedule(timer_, Duration(0));
     }
 
-    bool is_due() const { return !accepted && !has_ended_pass_ && store() && !store()->start_problem(); }
+    bool is_unchecked() const { return !accepted && !has_ended_pass_; }
+    bool is_due() const { return is_unchecked() && store() && !store()->start_problem(); }
 
     const KeyLayout layout;
     bool accepted = false;
@@ -53,7 +54,7 @@ class LayoutCheck::Watch {
         if (const auto problem = store()->start_problem()) {
             // A store that names no problem is about to work, and its clients may notice that first.
             const bool fails = !problem->sentence.empty() || check_.loop_.now() >= began_ + kQuietStartMax;
-            if (fails && store()->has_tried_connecting(check_.workers_)) settle();
+            if (!settled && fails && store()->has_tried_connecting(check_.workers_)) settle();
             check_.loop_.schedule(timer_, settled ? kRetryMin : kStartInterval);
             return;
         }
@@ -115,7 +116,7 @@ class LayoutCheck::Watch {
                            then(&Watch::on_written));
         // A log writes the note before any key, but only after it has loaded its archive, which can take
         // long.
-        if (!is_shared) settle();
+        if (!is_shared || settled) settle();
     }
 
     void on_written(const Result<bool>& swapped) {
@@ -153,8 +154,8 @@ class LayoutCheck::Watch {
     void settle() {
         const bool ends_refusal = accepted && !std::exchange(refusal, {}).empty();
         if (ends_refusal) log_info("store {}: the routes are accepted", layout.store);
-        const bool is_first = !std::exchange(settled, true);
-        if (is_first || ends_refusal || !refusal.empty()) check_.publish();
+        settled = true;
+        check_.publish();
     }
 
     LayoutCheck& check_;
@@ -239,8 +240,12 @@ bool LayoutCheck::refuses(const std::string& store) const {
 }
 
 void LayoutCheck::publish() {
-    for (const std::string& name : stores_.names())
-        stores_.opened(name)->refuses_routes = refuses(name);
+    for (const std::string& name : stores_.names()) {
+        const auto store = stores_.opened(name);
+        store->refuses_routes = refuses(name);
+        store->awaits_check_of_routes = std::ranges::any_of(
+            watches_, [&](const Watch& watch) { return watch.layout.store == name && watch.is_unchecked(); });
+    }
     on_change_();
 }
 

@@ -7,7 +7,8 @@
 // Invariants
 //   * Routes that were accepted are never refused later. A reload has a check of its own, so its routes are
 //     only recorded, unless the sidecar is still waiting to be accepted.
-//   * A store that is down does not keep the sidecar from serving. The check follows when it works.
+//   * A store that is down does not keep the sidecar from serving. The check follows when it works, and
+//     until then the store counts as down.
 //   * A note in another format is never changed.
 #pragma once
 

@@ -3,12 +3,18 @@
 #include <utility>
 
 #include "base/log.h"
+#include "control/rollout/local_configs.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
 
 namespace {
+// A deployment that removes a caller must not seem to succeed while the config version still admits it.
+bool ignores_stricter_callers(const rollout::Participant& participant) {
+    return participant.file_overridden() && rollout::listed(participant.local_config().stricter, "callers");
+}
+
 // Reports a key store that has not worked yet. This keeps a starting sidecar unready, so that a rolling
 // update with a wrong password does not replace the working pods. If the store has refused the sidecar, the
 // sidecar stays unready until the store works. Otherwise, it waits at most Readiness::kStoreWaitMax.
@@ -59,6 +65,10 @@ std::string Server::refusal_reason() const {
 std::string Server::starting_reason() const {
     if (!discovery_->settled(snapshot_->reachable_names))
         return "waiting for the first DNS responses, EndpointSlices, the registry or gossip";
+    if (rollouts_ && ignores_stricter_callers(rollouts_->participant())) {
+        return "the config version admits callers that the local config file no longer does. " +
+               std::string(rollout::kOverriddenAdvice);
+    }
     if (!stores_settled()) return "waiting for the idempotency key stores";
     if (!health_->settled(snapshot_->reachable_names)) return "waiting for the first health checks";
     return leadership_->waits_for();

@@ -1,8 +1,14 @@
 #include "proxy/upstream/downstream.h"
 
+#include "proxy/upstream/endpoint_picker.h"
 #include "proxy/upstream/http1_pool.h"
 
 namespace outrider::proxy {
+
+bool Downstream::is_local() {
+    if (!is_local_ && !closed()) is_local_ = is_local_address(connection_->transport().peer());
+    return is_local_.value_or(false);
+}
 
 Ref<Downstream> Downstream::pin_as(std::uint64_t id) {
     Ref<Downstream> pinned(new Downstream(*connection_, speaks_http2_, id));

@@ -17,6 +17,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <forward_list>
+#include <optional>
 
 #include "base/http/accepted_connection.h"
 #include "base/list.h"
@@ -51,6 +52,9 @@ class Downstream final : public RefCounted {
         : connection_(&connection), pin_id_(pin_id), speaks_http2_(speaks_http2) {}
 
     bool speaks_http2() const { return speaks_http2_; }
+
+    // Returns true if the client is known to be on this machine. The first call is a system call.
+    bool is_local();
 
     // Closes the client connection gracefully: open requests go on, and later ones need a new connection.
     // This function makes no callback, and does nothing after close().
@@ -90,6 +94,7 @@ class Downstream final : public RefCounted {
     std::forward_list<GoawayLink> goaway_links_;
     const std::uint64_t pin_id_;
     const bool speaks_http2_;
+    std::optional<bool> is_local_;
 };
 
 // Limits a worker's idle upstream connections that belong to single clients. Without a limit, each idle

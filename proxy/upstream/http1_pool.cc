@@ -37,9 +37,11 @@ http::ClientStream* Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
 }
 
 Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& options) const {
-    const bool shares =
-        context_.settings.reuse == config::Reuse::kAlways || !endpoint.local || context_.settings.pipelining;
-    return options.client != nullptr && (!shares || options.client->pin_id() != 0) ? options.client : nullptr;
+    Downstream* const client = options.client;
+    if (client == nullptr || client->pin_id() != 0) return client;
+    const bool shares = context_.settings.reuse == config::Reuse::kAlways || context_.settings.pipelining ||
+                        (!endpoint.local && client->is_local());
+    return shares ? nullptr : client;
 }
 
 PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options) {

@@ -2,8 +2,8 @@
 // takes one slot (pool_context.h).
 //
 // A connection is either shared by all clients, or belongs to one client connection (downstream.h), and never
-// changes its kind. Pinned clients get their own connections. At an endpoint on this machine, every client
-// gets its own connections, unless the cluster is pipelined or has reuse = "always".
+// changes its kind. Pinned clients get their own connections. So does every other client, unless the cluster
+// is pipelined or has reuse = "always", or the client is the local service and calls another machine.
 #pragma once
 
 #include <cstddef>

@@ -10,4 +10,4 @@ secretGenerator:
   # This URL has no password. Do not commit a URL that contains one.
   - { name: ledger-keys, literals: ["url=redis://ledger-keys:6379/0"] }
 images:
-  - { name: outrider, newName: outrider, newTag: 1.0.0-rc.2 }   # set newName to the image in your registry
+  - { name: outrider, newName: outrider, newTag: 1.0.0-rc.3 }   # set newName to the image in your registry

@@ -57,7 +57,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: app
-          image: outrider:1.0.0-rc.2
+          image: outrider:1.0.0-rc.3
           args: ["ledger", "--listen", "unix:/run/outrider/app.sock"]   # only the sidecar can reach it
           volumeMounts:
             - { name: outrider-run, mountPath: /run/outrider }    # `outrider inject` adds this volume
@@ -72,7 +72,7 @@ spec:
           lifecycle: { preStop: { sleep: { seconds: 10 } } }
       initContainers:
         - name: outrider
-          image: outrider:1.0.0-rc.2
+          image: outrider:1.0.0-rc.3
           restartPolicy: Always
           args: [run, "-c", /etc/outrider/sidecar.toml]
           env:

@@ -11,7 +11,7 @@ spec:
     spec:
       initContainers:
         - name: outrider
-          image: outrider:1.0.0-rc.2
+          image: outrider:1.0.0-rc.3
           restartPolicy: Always       # native sidecar: starts before your service and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:

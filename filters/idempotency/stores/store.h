@@ -359,6 +359,9 @@ class Store {
     // This is true while the routes of this process would not find the store's keys, and so must claim none.
     std::atomic<bool> refuses_routes = false;
 
+    // This is true while that is not known yet, because the store was down when the process started.
+    std::atomic<bool> awaits_check_of_routes = false;
+
     // All workers note here the writes that this store may have failed to record.
     MissedWrites missed_writes;
 

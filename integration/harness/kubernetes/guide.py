@@ -12,7 +12,7 @@ from harness.sidecar import wait_until
 
 PAGE = (REPOSITORY / "docs/kubernetes.md").read_text()
 DEPLOYMENT = REPOSITORY / "integration/kubernetes/deployment.yaml"
-IMAGE = "registry.example/outrider:1.0.0-rc.2"
+IMAGE = "registry.example/outrider:1.0.0-rc.3"
 NOT_RUN = {
     f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
 # test_whole_system.py runs these sections, because they need an installation to remove.

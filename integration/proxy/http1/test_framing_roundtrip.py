@@ -3,6 +3,7 @@ byte. Also tests persistent and pipelined connections, and the headers that a pr
 adds."""
 import hashlib
 import json
+import queue
 import random
 import re
 import threading
@@ -494,6 +495,29 @@ def test_upgrade_becomes_a_tunnel(bench, rng, fragments):
             assert client.sent()
         client.half_close()
         client.assert_closed()
+    bench.barrier()
+
+
+def test_a_tunnel_carries_the_clients_bytes_after_the_servers_fin(bench, rng):
+    received = queue.SimpleQueue()
+
+    def script(exchange):
+        exchange.request.complete = True
+        exchange.send(SWITCH + b"bye")
+        exchange.connection.half_close()
+        received.put(exchange.connection.wire.rest())
+        exchange.connection.close()
+
+    bench.upstream.script = script
+    data = rng.randbytes(300000)
+    with bench.proxy.client() as client:
+        client.send(HANDSHAKE)
+        assert client.response().status == 101
+        assert client.wire.rest() == b"bye"
+        client.send(data)
+        client.half_close()
+        assert len(got := received.get(timeout=DEADLINE)) == len(data) and got == data, "bytes were lost"
+    bench.upstream.script = respond_ok
     bench.barrier()
 
 

@@ -108,6 +108,17 @@ def test_trailers_pass_both_ways(upstream, client):
     assert upstream.requests[0].trailers == [(b"x-sum", b"1")]
 
 
+@pytest.mark.parametrize("body", [b"body", b""])
+def test_announced_trailers_pass_although_the_request_has_a_length(upstream, client, body):
+    upstream.script = lambda exchange: exchange.reply(body=exchange.read_body())
+    stream = client.request("/", "POST", [("content-length", str(len(body))), ("trailer", "x-sum")], end=False)
+    client.send(f.data(stream, body) + f.headers(stream, [("x-sum", "1")]))
+    assert client.response(stream).body == body
+    request = upstream.requests[0]
+    assert request.trailers == [(b"x-sum", b"1")], "the trailers were lost"
+    assert (request.one("trailer"), request.one("content-length")) == (b"x-sum", None)
+
+
 def test_both_bodies_flow_at_once_behind_a_100_continue(upstream, client):
     def converse(exchange):
         exchange.send(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n")

@@ -1,6 +1,7 @@
 """Tests which client connections may use an upstream connection (docs/http.md,
 "Upstream connection reuse")."""
 import contextlib
+import http.client
 import json
 import socket
 
@@ -83,12 +84,18 @@ def test_clients_share_connections_where_the_cluster_says_so(serve, mode):
 
 
 @pytest.mark.needs("namespaces")
-def test_clients_share_connections_to_other_hosts():
+def test_only_local_clients_share_connections_to_other_hosts():
     namespace = namespace_or_skip(addresses=["192.0.2.1"])
     with contextlib.closing(namespace), namespace.entered():
         with ScriptedUpstream(numbered, host="192.0.2.1") as app:
             with Sidecar(route(cluster="app") + cluster("app", f"192.0.2.1:{app.port}")) as sidecar:
                 assert [sidecar.get().body for _ in range(3)] == [b"0"] * 3
+                for number in b"1", b"2":
+                    client = http.client.HTTPConnection("127.0.0.1", sidecar.port, DEADLINE, ("192.0.2.1", 0))
+                    with contextlib.closing(client):
+                        for _ in range(2):
+                            client.request("GET", "/")
+                            assert client.getresponse().read() == number, "a stranger shares a connection"
 
 
 def test_a_connection_to_a_unix_socket_serves_one_client_connection(serve, tmp_path):

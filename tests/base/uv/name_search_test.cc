@@ -91,6 +91,28 @@ TEST(NameSearch, NeverPassesAFailingSource) {
     EXPECT_EQ(dns.next(), "10.0.0.1 (stale)");
 }
 
+TEST(NameSearch, AStartDuringAnOutageOfTheFirstDomainDoesNotReachAPublicHost) {
+    Lookups dns;
+    dns.zone = {{"pay.shop.web.svc.", {kFails, kFails}},
+                {"pay.shop.svc.", {kFails, kFails}},
+                {"pay.shop.", {has({"192.0.2.1"}), kEmpty}}};
+    EXPECT_EQ(dns.next(), "server failure") << "the lookup reached a namesake";
+    dns.zone["pay.shop.svc."] = {has({"10.0.0.1"}), kEmpty};
+    EXPECT_EQ(dns.next(), "10.0.0.1");
+}
+
+TEST(NameSearch, AFailingFirstDomainHidesNeitherAKnownPublicHostNorANameWithoutADot) {
+    Lookups dns;
+    dns.zone["pay.shop."] = {has({"192.0.2.1"}), kEmpty};
+    ASSERT_EQ(dns.next(), "192.0.2.1");
+    dns.zone["pay.shop.web.svc."] = {kFails, kFails};
+    EXPECT_EQ(dns.next(), "192.0.2.1");
+
+    dns.known = {};
+    dns.zone = {{"redis.web.svc.", {kFails, kFails}}, {"redis.", {has({"10.0.0.2"}), kEmpty}}};
+    EXPECT_EQ(dns.next("redis"), "10.0.0.2");
+}
+
 TEST(NameSearch, ATimeoutEndsTheSearch) {
     Lookups dns;
     dns.zone = {{"pay.shop.web.svc.", {kSilent, kSilent}}, {"pay.shop.", {has({"192.0.2.1"}), kEmpty}}};
