@@ -9,6 +9,11 @@
 
 namespace outrider::http {
 
+namespace {
+// An upstream's FIN may also mean that it has gone, so a silent client must not keep its connection for long.
+constexpr Duration kHalfClosedTunnelSilence = std::chrono::seconds(30);
+}  // namespace
+
 ClientConnection::ClientConnection(uv::Loop& loop, ClientOwner& owner, const ParserLimits& limits,
                                    ParserScratch& scratch)
     : TcpStream(loop), owner_(owner), parser_(Http1Parser::Side::kResponse, limits, scratch) {
@@ -374,6 +379,7 @@ void ClientConnection::on_eof() {
         // The upstream may have closed only its own direction.
         if ((request_ != Request::kFinished || blocked()) && handler_->on_early_response_end({})) {
             response_ = Response::kEndedEarly;
+            read_timeout_ = kHalfClosedTunnelSilence;
             restart_timeouts();
         } else {
             handler_->on_response_end({});

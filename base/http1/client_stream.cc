@@ -28,7 +28,8 @@ HeadWriter Http1ClientStream::begin_head(const RequestHead& head, std::string_vi
 }
 
 void Http1ClientStream::end_head(HeadWriter& out, const RequestHead& head) {
-    chunked_ = head.framing == Framing::kChunked;
+    // An HTTP/2 request can have both a length and trailers.
+    chunked_ = head.framing == Framing::kChunked || (head.has_trailer_field && head.find(FieldId::kTrailer));
     if (chunked_) {
         out.text("Transfer-Encoding: chunked\r\n");
     } else if (head.framing == Framing::kLength || has_content_length(head)) {

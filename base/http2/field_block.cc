@@ -160,14 +160,6 @@ std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimit
 
     // Reject a full URL in :path. RequestRules misses that case if :scheme is neither http nor https.
     if (scratch.request.absolute_form) return BadHead{400, ":path is not a path"};
-
-    // HTTP/1.1 carries trailers only after a chunked body. RequestRules still checks the length.
-    if (more && scratch.request.has_trailer_field) {
-        scratch.request.framing = http::Framing::kChunked;
-        scratch.request.content_length = 0;
-        for (http::FieldRef& field : scratch.request.all())
-            field.dropped &= field.id != http::FieldId::kTrailer;
-    }
     return std::nullopt;
 }
 

@@ -12,6 +12,13 @@ constexpr std::size_t kPooledHeadMax = 4096;
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
 // HAProxy drops a response if the stream's reset arrives before it has forwarded that response.
 constexpr Duration kResetGrace = std::chrono::milliseconds(250);
+
+// The parser follows HTTP/1.1, in which a request with a Content-Length can have no trailers.
+void restore_announced_trailers(http::RequestHead& head) {
+    if (head.framing == http::Framing::kNone) head.framing = http::Framing::kChunked;
+    for (http::FieldRef& field : head.all())
+        field.dropped &= field.id != http::FieldId::kTrailer;
+}
 }  // namespace
 
 void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
@@ -87,6 +94,7 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     request_.http2 = true;
     storage_.keep(request_);
     head.clear();
+    if (more && request_.has_trailer_field) restore_announced_trailers(request_);
     request_complete_ = request_.framing == http::Framing::kNone;
     state_.receiving = !request_complete_;
     state_.awaits_continue = request_.expects_continue;

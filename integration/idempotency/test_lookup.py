@@ -107,6 +107,23 @@ def test_earlier_order_with_the_same_reference_is_never_taken_for_this_one():
         problem_of(order(sidecar, "cart-1", key="again", user="bob"), 409, "unknown")
 
 
+def test_404_means_absent_unless_a_proxy_has_sent_it():
+    document = {"path": LOOKUP["path"], "match": LOOKUP["match"], "after": "1s"}
+    with shop_behind(lookup=document, wait_timeout="2500ms") as (shop, sidecar):
+        shop.listing = lambda wanted: (200, shop.matches(wanted)[1]["results"][0]) if shop.count(wanted) \
+            else (404, {})
+        prove(sidecar)
+        reference = failed_order(sidecar, shop, "cut")
+        error = [(b"Proxy-Status", b"gateway; error=destination_not_found")]
+        shop.script = lambda exchange: exchange.reply(404, b"", error) \
+            if exchange.request.method == b"GET" else shop.respond(exchange)
+        response = order(sidecar, reference)
+        assert len(shop.posts(reference)) == 1, "a proxy's 404 was believed"
+        assert_pending(response)
+        shop.script = shop.respond
+        assert (until_final(sidecar, reference).status, shop.count(reference)) == (201, 1)
+
+
 def test_changed_request_or_caller_gets_no_lookup():
     with shop_behind() as (shop, sidecar):
         prove(sidecar)

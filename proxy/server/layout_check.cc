@@ -20,7 +20,7 @@ class LayoutCheck::Watch {
         if (!busy_) check_.loop_.schedule(timer_, Duration(0));
     }
 
-    bool is_unchecked() const { return !accepted && !has_ended_pass_; }
+    bool is_unchecked() const { return !accepted && refusal.empty() && retry_delay_ < kGiveUpAtDelay; }
     bool is_due() const { return is_unchecked() && store() && !store()->start_problem(); }
 
     const KeyLayout layout;
@@ -37,6 +37,7 @@ class LayoutCheck::Watch {
     static constexpr Duration kStartInterval = std::chrono::milliseconds(5);
     static constexpr Duration kQuietStartMax = std::chrono::seconds(5);
     static constexpr Duration kRetryMin = std::chrono::milliseconds(50);
+    static constexpr Duration kGiveUpAtDelay = std::chrono::seconds(1);
     static constexpr Duration kRetryMax = std::chrono::seconds(10);
 
     // A store may call back while it is being destroyed, so each step runs in a task of its own.
@@ -144,7 +145,6 @@ class LayoutCheck::Watch {
 
     void end_pass(Duration pause) {
         busy_ = false;
-        has_ended_pass_ = true;
         text_ = std::string();
         note_ = {};
         check_.loop_.schedule(timer_, pause);
@@ -160,7 +160,6 @@ class LayoutCheck::Watch {
 
     LayoutCheck& check_;
     const Instant began_ = check_.loop_.now();
-    bool has_ended_pass_ = false;
     Duration retry_delay_ = kRetryMin;
 
     // These describe the running pass.
@@ -204,7 +203,8 @@ void LayoutCheck::configure(const config::Settings& settings, std::uint64_t gene
         }
         watch.start();
     }
-    if (!is_start) publish();
+    mark_stores();
+    if (!is_start) on_change_();
 }
 
 void LayoutCheck::allow() {
@@ -239,13 +239,17 @@ bool LayoutCheck::refuses(const std::string& store) const {
         watches_, [&](const Watch& watch) { return watch.layout.store == store && !watch.refusal.empty(); });
 }
 
-void LayoutCheck::publish() {
+void LayoutCheck::mark_stores() {
     for (const std::string& name : stores_.names()) {
         const auto store = stores_.opened(name);
         store->refuses_routes = refuses(name);
         store->awaits_check_of_routes = std::ranges::any_of(
             watches_, [&](const Watch& watch) { return watch.layout.store == name && watch.is_unchecked(); });
     }
+}
+
+void LayoutCheck::publish() {
+    mark_stores();
     on_change_();
 }
 

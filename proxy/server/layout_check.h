@@ -8,7 +8,7 @@
 //   * Routes that were accepted are never refused later. A reload has a check of its own, so its routes are
 //     only recorded, unless the sidecar is still waiting to be accepted.
 //   * A store that is down does not keep the sidecar from serving. The check follows when it works, and
-//     until then the store counts as down.
+//     until then the store counts as down, unless its note has been unreadable five times.
 //   * A note in another format is never changed.
 #pragma once
 
@@ -51,6 +51,7 @@ class LayoutCheck {
   private:
     class Watch;
 
+    void mark_stores();
     void publish();
 
     uv::Loop& loop_;

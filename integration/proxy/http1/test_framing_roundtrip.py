@@ -11,6 +11,7 @@ import time
 
 import pytest
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.under_test import Bench
 from harness.upstream import respond_ok
@@ -517,6 +518,26 @@ def test_a_tunnel_carries_the_clients_bytes_after_the_servers_fin(bench, rng):
         client.send(data)
         client.half_close()
         assert len(got := received.get(timeout=DEADLINE)) == len(data) and got == data, "bytes were lost"
+    bench.upstream.script = respond_ok
+    bench.barrier()
+
+
+def test_a_silent_client_keeps_a_half_closed_tunnel_for_30_seconds(bench):
+    def script(exchange):
+        exchange.request.complete = True
+        exchange.send(SWITCH)
+        exchange.connection.half_close()
+        ended.put((exchange.connection.wire.rest(), clock.now()))
+
+    ended = queue.SimpleQueue()
+    bench.upstream.script = script
+    with bench.proxy.client() as client:
+        began = clock.now()
+        client.send(HANDSHAKE)
+        assert (client.response().status, client.wire.rest()) == (101, b"")
+        clock.advance(31)
+        rest, at = ended.get(timeout=DEADLINE)
+        assert rest == b"" and at - began >= 30
     bench.upstream.script = respond_ok
     bench.barrier()
 

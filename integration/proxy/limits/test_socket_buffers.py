@@ -286,8 +286,10 @@ def test_a_wide_window_passes_from_the_longest_idle_client_to_one_that_needs_it(
                           inbound={"header_timeout": "10m"})
         sidecar.prefix = memory_limit(sidecar.directory, 256)
         stack.enter_context(sidecar)
-        used, idle, *others = [stack.enter_context(sidecar.client()) for _ in range(1024)]
+        used, idle, *others = [stack.enter_context(sidecar.client()) for _ in range(924)]
         assert others[-1].request(request_bytes()).status == 200
+        for _ in range(100):  # these keep their windows when they switch to HTTP/2
+            stack.enter_context(FrameClient(sidecar.port))
         late = [stack.enter_context(sidecar.client()) for _ in range(50)]
         for client in late:
             wait_until(lambda: used.request(large).status == client.request(large).status == 200
