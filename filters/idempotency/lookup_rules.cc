@@ -173,13 +173,16 @@ Proof merged(const Proof& own, const Proof& stored, bool own_is_newer) {
 LookupStep next_lookup_step(const BlockedRetry& retry) {
     using enum LookupStep;
     using Kind = LookupAnswer::Kind;
+    // After a restart of a database, each of a service's stale connections can cause a 5xx of its own. A
+    // limit remains, because a handler that always fails may have effects that the GET does not show.
+    constexpr std::uint32_t kErrorRepeatsMax = 3;
     if (!retry.was_absent || retry.standing == Standing::kUnproven) return kAsUsual;
 
     if (retry.standing == Standing::kProven) {
         if (retry.answer == Kind::kFound) return kFinish;
         if (retry.answer == Kind::kDenied) return kGiveUp;
         if (retry.answer == Kind::kAbsent && retry.after && retry.age >= *retry.after)
-            return retry.has_repeated_error ? kAsUsual : kExecute;
+            return retry.error_repeats >= kErrorRepeatsMax ? kAsUsual : kExecute;
     }
     if (retry.time_is_up) return kGiveUp;
     return retry.standing == Standing::kProven && !retry.answer ? kAsk : kWait;

@@ -118,8 +118,8 @@ struct BlockedRetry {
 
     std::optional<Duration> after{};
 
-    // The key's 5xx is the second one.
-    bool has_repeated_error = false;
+    // If the key has a 5xx, this counts the earlier ones.
+    std::uint32_t error_repeats = 0;
 
     bool time_is_up = false;
 };

@@ -127,12 +127,11 @@ def test_verification_steps_of_the_guide_pass(postgres, shop):
 @pytest.mark.nightly
 @pytest.mark.realtime
 @NEEDS["rails"]
-def test_a_format_of_rails_needs_its_own_entry(postgres):
-    with FrameworkShop("rails", postgres) as rails:
-        with ExactlyOnceSidecar(rails, postgres) as sidecar:
-            assert post(sidecar, None, "/pay.json", order("book"), fields=JSON).status == 201
-        with ExactlyOnceSidecar(rails, postgres, ["--exactly-once", "/pay", "/pay.json"]) as sidecar:
-            problem_of(post(sidecar, None, "/pay.json", order("book"), fields=JSON), 400, "missing")
+def test_a_format_of_rails_shares_the_entry_of_its_path(postgres):
+    with FrameworkShop("rails", postgres) as rails, ExactlyOnceSidecar(rails, postgres) as sidecar:
+        problem_of(post(sidecar, None, "/pay.json", order("book"), fields=JSON), 400, "missing")
+        first, retry = [post(sidecar, "k", "/pay.json", order("book"), fields=JSON) for _ in range(2)]
+        assert (first.status, retry.status, retry.one("idempotent-replayed")) == (201, 201, b"true")
 
 
 @pytest.mark.nightly

@@ -216,12 +216,12 @@ def test_nothing_is_executed_again_without_after():
 
 
 @pytest.mark.slow
-def test_server_error_is_repeated_only_once():
+def test_server_error_is_repeated_only_three_times():
     with shop_behind() as (shop, sidecar):
         prove(sidecar)
-        reference = failed_order(sidecar, shop, 500, 500)
-        replayed = [order(sidecar, reference).one("idempotent-replayed") for _ in range(3)]
-        assert (replayed, len(shop.posts(reference))) == ([None, b"true", b"true"], 2)
+        reference = failed_order(sidecar, shop, *[500] * 4)
+        replayed = [order(sidecar, reference).one("idempotent-replayed") for _ in range(5)]
+        assert (replayed, len(shop.posts(reference))) == ([None] * 3 + [b"true"] * 2, 4)
 
 
 @pytest.mark.slow

@@ -122,9 +122,11 @@ def test_a_full_queue_is_named_and_loses_no_outcome(server):
         wait_until(lambda: server.sql(done) == [(len(keys),)], DEADLINE, "the outcomes", 0.05)
 
 
-def test_a_response_from_during_a_crash_is_stored_after_the_restart(server):
+def test_a_response_from_during_a_crash_is_stored_after_the_restart():
     gate = Gate()
-    with sidecar_on(server.url(), gate) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
+    # Without fsync, the server may have lost the service's writes, and the outcome would be unknown.
+    with Postgres(fsync="on") as server, sidecar_on(server.url(), gate) as sidecar, \
+            concurrent.futures.ThreadPoolExecutor() as pool:
         key = fresh_key()
         pending = pool.submit(post, sidecar, key)
         wait_until(lambda: gate.waiting, DEADLINE, "the request")

@@ -113,6 +113,8 @@ class World(contextlib.ExitStack):
         return 200, json.dumps({"out": results, "usage": [*names, *rows]}).encode(), cookie
 
     def serve_http1(self, exchange):
+        if exchange.request.method == b"OPTIONS":  # the probe after a 400
+            return exchange.reply(405)
         target, caller = exchange.request.target.decode(), exchange.request.one("authorization").decode()
         if not (reply := self.execute(target, exchange.read_body(), caller)):
             return exchange.connection.reset()
@@ -121,6 +123,8 @@ class World(contextlib.ExitStack):
                        self.rng.choice(["length", "chunked"]) if body else "none")
 
     def serve_http2(self, stream):
+        if stream.fields[":method"] == "OPTIONS":
+            return stream.reply(status=405)
         if not (reply := self.execute(stream.path, stream.body, stream.fields["authorization"])):
             return stream.reset(INTERNAL_ERROR)
         status, body, cookie = reply

@@ -127,6 +127,8 @@ class World(contextlib.ExitStack):
         return 201, f"{key} {caller}".encode().ljust(rng.choice([0, 0, 0, 8000]))
 
     def serve_http1(self, exchange):
+        if exchange.request.method == b"OPTIONS":  # the probe after a 400
+            return exchange.reply(405)
         reply = self.execute(exchange.read_body(), lambda name: exchange.request.one(name).decode())
         if not reply:
             exchange.connection.reset()
@@ -140,6 +142,8 @@ class World(contextlib.ExitStack):
             exchange.send(b"0\r\n\r\n")
 
     def serve_http2(self, stream):
+        if stream.fields[":method"] == "OPTIONS":
+            return stream.reply(status=405)
         def serve():
             if reply := self.execute(stream.body, stream.fields.get):
                 stream.reply(status=reply[0], body=reply[1])

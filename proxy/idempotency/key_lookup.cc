@@ -76,7 +76,7 @@ void KeyLookup::adapt(idempotency::IdempotencyPolicy& terms) const {
 void KeyLookup::adapt(idempotency::KeyFacts& facts) const {
     idempotency::RareFacts rare = facts.rare();
     rare.lookup = can_be_looked_up() ? digest_ : 0;
-    rare.repeats_error = takes_over_ && (blockage_.repeats_error || takes_over_->status >= 500);
+    rare.error_repeats = takes_over_ ? blockage_.error_repeats + (takes_over_->status >= 500 ? 1U : 0U) : 0;
     rare.found = found_.has_value();
     facts.set_rare(std::move(rare));
 }
@@ -160,7 +160,7 @@ void KeyLookup::step(const LookupGet::Result* result) {
         .was_absent = blockage_.lookup == digest_,
         .age = asked_ - attempt_ended_,
         .after = request_.route->settings->idempotency->lookup->after,
-        .has_repeated_error = blockage_.repeats_error && blockage_.version.status >= 500,
+        .error_repeats = blockage_.version.status >= 500 ? blockage_.error_repeats : 0,
         .time_is_up = now >= wait_end_};
     if (result != nullptr) {
         retry.answer = result->answer.kind;

@@ -87,7 +87,7 @@ std::string encode_facts(const KeyFacts& facts) {
     message.set_lookup(rare.lookup);
     message.set_ended_after_micros(
         static_cast<std::uint64_t>(rare.ended_after / std::chrono::microseconds(1)));
-    message.set_repeats_error(rare.repeats_error);
+    message.set_error_repeats(rare.error_repeats);
     message.set_found(rare.found);
     message.set_trial(rare.trial);
     if (!rare.recorded.empty()) message.set_recorded(rare.recorded);
@@ -120,7 +120,7 @@ std::optional<KeyFacts> decode_key_facts(std::string_view bytes) {
                     .lookup = message.lookup(),
                     .ended_after = std::chrono::microseconds(
                         std::min(message.ended_after_micros(), kEndedAfterMicrosMax)),
-                    .repeats_error = message.repeats_error(),
+                    .error_repeats = message.error_repeats(),
                     .found = message.found(),
                     .trial = message.trial(),
                     .recorded = message.recorded(),

@@ -54,8 +54,8 @@ struct RareFacts {
     // has not said so.
     Duration ended_after{};
 
-    // This attempt follows one that got a 5xx.
-    bool repeats_error = false;
+    // This many earlier attempts have got a 5xx.
+    std::uint32_t error_repeats = 0;
 
     // The lookup has found the request, and this claim only records that.
     bool found = false;

@@ -65,7 +65,7 @@ std::optional<Blockage> blockage_of(const KeyState& key, Instant now) {
     return Blockage{.version = {.owner = key.owner, .status = key.status},
                     .age = now - ended,
                     .lookup = rare.lookup,
-                    .repeats_error = rare.repeats_error};
+                    .error_repeats = rare.error_repeats};
 }
 
 bool is_taken_over(const KeyState& key, const IdempotencyPolicy& policy, Instant now) {
@@ -93,7 +93,7 @@ void end_doubt(KeyState& key) {
     RareFacts rare = key.facts.rare();
     rare.lookup = 0;
     rare.ended_after = {};
-    rare.repeats_error = false;
+    rare.error_repeats = 0;
     rare.recorded.clear();
     key.facts.set_rare(std::move(rare));
 }

@@ -335,7 +335,7 @@ struct Blockage {
 
     // RareFacts explains these two.
     std::uint64_t lookup = 0;
-    bool repeats_error = false;
+    std::uint32_t error_repeats = 0;
 };
 
 // Replay the recorded response.

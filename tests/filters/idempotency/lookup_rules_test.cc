@@ -84,7 +84,8 @@ TEST(LookupStep, ExecutesOnlyIfEveryConditionHolds) {
     EXPECT_EQ(step_with(&BlockedRetry::standing, Standing::kUnproven), kAsUsual);
     EXPECT_EQ(step_with(&BlockedRetry::standing, Standing::kUnread), kWait);
     EXPECT_EQ(step_with(&BlockedRetry::was_absent, /*value=*/false), kAsUsual);
-    EXPECT_EQ(step_with(&BlockedRetry::has_repeated_error, /*value=*/true), kAsUsual);
+    EXPECT_EQ(step_with(&BlockedRetry::error_repeats, 2U), kExecute);
+    EXPECT_EQ(step_with(&BlockedRetry::error_repeats, 3U), kAsUsual);
     EXPECT_EQ(step_with(&BlockedRetry::age, 4999ms), kWait);
     EXPECT_EQ(step_with(&BlockedRetry::after, std::nullopt), kWait);
     EXPECT_EQ(step_with(&BlockedRetry::answer, std::nullopt), kAsk);

@@ -39,7 +39,7 @@ TEST(KeyFacts, OfLookupsAndTrialsHaveFixedBytes) {
     KeyFacts facts;
     facts.set_rare({.lookup = 1,
                     .ended_after = std::chrono::microseconds(2),
-                    .repeats_error = true,
+                    .error_repeats = 1,
                     .found = true,
                     .trial = true,
                     .recorded = encode_facts(RecordedValues{{"n", "v"}})});
