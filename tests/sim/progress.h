@@ -96,8 +96,9 @@ class Progress : public Candidates<Process> {
     void check_outage() {
         const Duration time = between(lease_, 2 * lease_) + lease_;
 
-        // Members with positions first need each other's statuses, which are sent four times per lease.
-        const Duration recovery = interrupt(time) + (has_positions_ ? lease_ / 4 : 0s);
+        // Members first need each other's statuses, which are sent four times per lease. Even voters without
+        // positions do, because another one may know of some.
+        const Duration recovery = interrupt(time) + (has_positions_ || this->is_cold() ? lease_ / 4 : 0s);
         await_leader("after an outage, the group", time + recovery + election_max());
         await_leader("after an outage, the group", lease_);
     }
