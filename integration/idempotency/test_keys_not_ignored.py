@@ -91,6 +91,12 @@ def test_a_catch_all_route_separates_callers_whom_the_other_scope_does_not():
         assert post_as(sidecar, "first", "ann", target="/profile").status == 200
         problem_of(post_as(sidecar, "first", "bob", target="/profile"), 409, "other-credentials")
 
+        # Nothing says that X-User can be trusted outside of the route that names it.
+        ann, bob = [post(sidecar, "second", "/profile", fields=[("X-User", "ann"), ("Authorization", token)])
+                    for token in ("Bearer ann", "Bearer bob")]
+        assert ann.status == 200
+        problem_of(bob, 409, "other-credentials")
+
 
 def test_opting_out_is_a_loss_of_keys():
     with endpoints(echo) as (app,), Sidecar(shop(app)) as sidecar:

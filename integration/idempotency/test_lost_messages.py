@@ -43,6 +43,7 @@ def behind_link(store, script=echo, silence=0, last_error=b"", idempotency=None,
 def final_response(sidecar, key, **request):
     def attempt():
         response = post(sidecar, key, **request)
+        print(response.status, response.body[:60])
         return response.status not in (409, 503) and response
     return wait_until(attempt, RECOVERY, "a final response")
 

@@ -144,6 +144,7 @@ class World(contextlib.ExitStack):
     def serve_http2(self, stream):
         if stream.fields[":method"] == "OPTIONS":
             return stream.reply(status=405)
+
         def serve():
             if reply := self.execute(stream.body, stream.fields.get):
                 stream.reply(status=reply[0], body=reply[1])

@@ -73,6 +73,17 @@ def test_an_upload_is_observed_up_to_its_last_byte_unless_it_is_large_and_has_no
         assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, reported]
 
 
+def test_large_uploads_that_could_have_had_a_key_are_compared_up_to_their_last_byte():
+    keyed = route(cluster="app", observe_duplicates=True, idempotency={"store": "keys", "key": ["query:id"]})
+    with app() as upstream, \
+            Sidecar(keyed + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n') as sidecar, \
+            sidecar.client() as client:
+        for body in BODY[:-1] + b"a", BODY[:-1] + b"b", BODY[:-1] + b"a":
+            assert client.request(request_bytes(method="POST", body=body)).body == body
+        wait_until(lambda: len(sidecar.access_lines()) == 3)
+        assert [line.get("duplicate") for line in sidecar.access_lines()] == [None, None, "forwarded"]
+
+
 def test_clients_get_only_their_own_bytes_while_others_stall_and_reset():
     def visit(number):
         body = bytes([number]) * 600_000

@@ -111,7 +111,8 @@ def test_trailers_pass_both_ways(upstream, client):
 @pytest.mark.parametrize("body", [b"body", b""])
 def test_announced_trailers_pass_although_the_request_has_a_length(upstream, client, body):
     upstream.script = lambda exchange: exchange.reply(body=exchange.read_body())
-    stream = client.request("/", "POST", [("content-length", str(len(body))), ("trailer", "x-sum")], end=False)
+    fields = [("content-length", str(len(body))), ("trailer", "x-sum")]
+    stream = client.request("/", "POST", fields, end=False)
     client.send(f.data(stream, body) + f.headers(stream, [("x-sum", "1")]))
     assert client.response(stream).body == body
     request = upstream.requests[0]

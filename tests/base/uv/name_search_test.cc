@@ -84,8 +84,9 @@ TEST(NameSearch, NeverPassesAFailingSource) {
     Lookups dns;
     dns.zone = {{"pay.shop.svc.", {has({"10.0.0.1"}), kEmpty}}, {"pay.shop.", {has({"192.0.2.1"}), kEmpty}}};
     ASSERT_EQ(dns.next(), "10.0.0.1");
-    dns.zone["pay.shop.web.svc."] = dns.zone["pay.shop.svc."] = {kFails, kFails};
+    dns.zone["pay.shop.svc."] = {kFails, kFails};
     EXPECT_EQ(dns.next(), "server failure") << "the lookup reached a namesake";
+    dns.zone["pay.shop.web.svc."] = {kFails, kFails};
     EXPECT_EQ(dns.next(), "server failure");
     dns.zone["pay.shop.svc."] = {kFails, kNoName};
     EXPECT_EQ(dns.next(), "10.0.0.1 (stale)");
