@@ -91,7 +91,7 @@ void describe(FieldVisitor& v, DrainSettings& s) {
                     "is no delay."});
     v.field("timeout", s.timeout, {0s, 24h},
             {.doc = "How long in-flight requests may take to finish after the delay, before they are "
-                    "aborted. Keep `delay` plus `timeout` within your orchestrator's grace period, which is "
+                    "aborted. Keep `delay` plus `timeout` below your orchestrator's grace period, which is "
                     "30 s by default on Kubernetes."});
 }
 

@@ -527,17 +527,19 @@ def test_a_silent_client_keeps_a_half_closed_tunnel_for_30_seconds(bench):
         exchange.request.complete = True
         exchange.send(SWITCH)
         exchange.connection.half_close()
-        ended.put((exchange.connection.wire.rest(), clock.now()))
+        received.put(exchange.connection.wire.exactly(1))
+        received.put(exchange.connection.wire.rest())
 
-    ended = queue.SimpleQueue()
+    received = queue.SimpleQueue()
     bench.upstream.script = script
     with bench.proxy.client() as client:
-        began = clock.now()
         client.send(HANDSHAKE)
         assert (client.response().status, client.wire.rest()) == (101, b"")
+        clock.advance(20)
+        client.send(b"x")
+        assert received.get(timeout=DEADLINE) == b"x"
         clock.advance(31)
-        rest, at = ended.get(timeout=DEADLINE)
-        assert rest == b"" and at - began >= 30
+        assert received.get(timeout=DEADLINE) == b""
     bench.upstream.script = respond_ok
     bench.barrier()
 

@@ -95,7 +95,7 @@ def test_only_local_clients_share_connections_to_other_hosts():
                     with contextlib.closing(client):
                         for _ in range(2):
                             client.request("GET", "/")
-                            assert client.getresponse().read() == number, "a stranger shares a connection"
+                            assert client.getresponse().read() == number, "remote clients share one"
 
 
 def test_a_connection_to_a_unix_socket_serves_one_client_connection(serve, tmp_path):
