@@ -202,6 +202,21 @@ def test_a_store_that_is_down_at_the_start_is_checked_when_it_works():
             assert heads(shop.app) == 2, "the retry was executed before the check"
 
 
+@pytest.mark.slow
+def test_a_note_that_stays_unreadable_does_not_block_the_keys():
+    with shop_with("redis") as shop:
+        first = shop.pay(keyed())
+        # GET fails on a list.
+        to_list = ("local note = redis.call('KEYS', '*note:*')[1] "
+                   "redis.call('DEL', note) return redis.call('RPUSH', note, '')")
+        assert shop.store.redis.ask("EVAL", to_list, "0") == b":1"
+        with Sidecar(shop.body(keyed())) as sidecar:
+            wait_until(lambda: post(sidecar, "k").status != 503, what="the end of the check")
+            assert_replay(post(sidecar, "k"), first)
+            clock.advance(10)
+            sidecar.wait_for_log("cannot read the note on its routes")
+
+
 def test_the_note_has_no_header_values_and_a_limited_number_of_layouts():
     with shop_with("log") as shop, shop.serving(keyed(match={"headers": {"X-Token": "hunter2"}})) as sidecar:
         note = shop.store.directory / "routes.note"
