@@ -121,6 +121,7 @@ class LosingLink(FarLink):
 
     def __init__(self, to, silence=0, last_error=b""):
         self.silence, self.last_error, self.lock = silence, last_error, threading.Lock()
+        self.silence_is_over = threading.Event()
         self.lose(None)
         super().__init__(to, round_trip=0, rate=float("inf"))
 
@@ -128,6 +129,7 @@ class LosingLink(FarLink):
         """Loses the next message for which `chosen(message)` is true. `lost` then holds that message."""
         with self.lock:
             self.chosen, self.lost = chosen, None
+            self.silence_is_over.clear()
 
     def each_loss(self, action):
         """Runs `action` with its first message lost, then with its second one lost, and so on, until a run
@@ -139,6 +141,9 @@ class LosingLink(FarLink):
             with self.lock:
                 self.chosen, lost = None, self.lost
             print(f"lost message {number}: {lost and lost[:200]}")
+            # The action may end first, and the clock must not jump during the checks or the next run.
+            if lost and self.silence:
+                self.silence_is_over.wait()
             yield result
             if lost is None:
                 assert number > 0, "the action sent nothing"
@@ -162,6 +167,7 @@ class LosingLink(FarLink):
                 client.sendall(self.last_error)
             if message and self.silence:
                 clock.advance(self.silence)
+                self.silence_is_over.set()
                 while source.recv(1 << 20):
                     pass
         for end in source, sink:
