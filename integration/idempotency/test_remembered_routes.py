@@ -213,7 +213,8 @@ def test_a_note_that_stays_unreadable_does_not_block_the_keys():
         with Sidecar(shop.body(keyed())) as sidecar:
             wait_until(lambda: post(sidecar, "k").status != 503, what="the end of the check")
             assert_replay(post(sidecar, "k"), first)
-            clock.advance(10)
+            for _ in range(3):
+                clock.advance(4)
             sidecar.wait_for_log("cannot read the note on its routes")
 
 

@@ -120,10 +120,15 @@ class LosingLink(FarLink):
     """
 
     def __init__(self, to, silence=0, last_error=b""):
+        assert not (silence and last_error), "a silent connection sends no error"
         self.silence, self.last_error, self.lock = silence, last_error, threading.Lock()
         self.silence_is_over = threading.Event()
         self.lose(None)
         super().__init__(to, round_trip=0, rate=float("inf"))
+
+    def __exit__(self, *_):
+        self._wait_for_silence()
+        super().__exit__()
 
     def lose(self, chosen):
         """Loses the next message for which `chosen(message)` is true. `lost` then holds that message."""
@@ -141,14 +146,17 @@ class LosingLink(FarLink):
             with self.lock:
                 self.chosen, lost = None, self.lost
             print(f"lost message {number}: {lost and lost[:200]}")
-            # The action may end first, and the clock must not jump during the checks or the next run.
-            if lost and self.silence:
-                self.silence_is_over.wait()
+            self._wait_for_silence()
             yield result
             if lost is None:
                 assert number > 0, "the action sent nothing"
                 return
         raise AssertionError(f"the action sent more than {MESSAGES_MAX} messages")
+
+    def _wait_for_silence(self):
+        """An action may end before its silence does, and the clock must not jump during later steps."""
+        if self.lost and self.silence:
+            self.silence_is_over.wait()
 
     def _loses(self, message):
         with self.lock:
@@ -165,7 +173,7 @@ class LosingLink(FarLink):
             if message and self.last_error:
                 client = source if source.getsockname()[1] == self.port else sink
                 client.sendall(self.last_error)
-            if message and self.silence:
+            elif message and self.silence:
                 clock.advance(self.silence)
                 self.silence_is_over.set()
                 while source.recv(1 << 20):
