@@ -10,7 +10,7 @@ from harness.protocols.frames import FrameClient
 from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, app, cluster, route
 
-CLIENTS = 50
+CLIENTS = 100
 LARGE = b"~" * 12_000  # does not compress, so it fills three pages of the buffer
 
 
@@ -30,7 +30,8 @@ def test_quiet_connections_release_their_frame_buffers():
             busy = resident_kib(sidecar)
             clock.advance(1.1)
             clock.advance(1.1)
-            assert busy - resident_kib(sidecar) >= CLIENTS * 12
+            # Count whole pages per connection, because the process may meanwhile allocate 70 KiB elsewhere.
+            assert round((busy - resident_kib(sidecar)) / CLIENTS / 4) >= 3
         assert {client.get().heads[0][b"x-large"] for client in clients} == {LARGE}
 
 
