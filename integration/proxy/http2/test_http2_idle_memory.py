@@ -11,7 +11,7 @@ from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, app, cluster, route
 
 CLIENTS = 100
-LARGE = b"~" * 12_000  # does not compress, so it fills three pages of the buffer
+LARGE = b"~" * 15_000  # does not compress, so it fills four pages of the buffer
 
 
 def resident_kib(sidecar):
@@ -30,8 +30,8 @@ def test_quiet_connections_release_their_frame_buffers():
             busy = resident_kib(sidecar)
             clock.advance(1.1)
             clock.advance(1.1)
-            # Count whole pages per connection, because the process may meanwhile allocate 70 KiB elsewhere.
-            assert round((busy - resident_kib(sidecar)) / CLIENTS / 4) >= 3
+            # Four pages are 16 KiB, but the process may meanwhile allocate about 70 KiB elsewhere.
+            assert busy - resident_kib(sidecar) >= CLIENTS * 14
         assert {client.get().heads[0][b"x-large"] for client in clients} == {LARGE}
 
 
